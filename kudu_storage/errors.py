@@ -6,8 +6,6 @@ there is one.
 
 A message says where the error happened, what happened, what is still intact, and, after "try:", what to do next.
 """
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any, ClassVar, Literal, NamedTuple
 

@@ -3,8 +3,6 @@
 `from kudu_storage._native.wal.writer import Append` leads a reader to writer.pyx, and a type checker to writer.pyi. At
 run time, the importer below makes that name an alias of the extension module.
 """
-from __future__ import annotations
-
 import importlib
 import sys
 from importlib.machinery import ModuleSpec

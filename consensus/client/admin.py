@@ -1,6 +1,4 @@
 """The calls with which a client operates a group. consensus/replica/admin_service.py serves them."""
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

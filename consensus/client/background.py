@@ -1,6 +1,4 @@
 """The thread whose event loop runs the blocking calls of all clients of a process. It starts with the first one."""
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Coroutine

@@ -1,6 +1,4 @@
 """ReplicaClient and connect(): the blocking and asyncio calls, which go to the session of their event loop."""
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -1,6 +1,4 @@
 """What a client's `status()` and `check()` report about a group. Pure."""
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping
 from dataclasses import dataclass, fields, replace

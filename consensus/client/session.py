@@ -8,8 +8,6 @@ S3  A query is not begun elsewhere while its member shows that it is alive and h
 S4  A member that has lost its directory may found a second group, if it lists only itself (raft/origin.O5). So a client
     that knows other members asks for the group's identity on each new connection, before it sends a request.
 """
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

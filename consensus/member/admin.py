@@ -1,6 +1,4 @@
 """The administrative methods of Kudu's ConsensusService, for a RaftReplica (consensus/transport/ports.py)."""
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final, Protocol
 

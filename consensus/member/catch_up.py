@@ -8,8 +8,6 @@ U2  A throttled peer earns a budget of BYTES_PER_S, plus twice what the leader a
 U3  The budget is spent in small requests. If the peer's link or disk is the bottleneck, they grow to the usual size.
 U4  Operations are read at once but delivered late, which looks like a slow log read to the core and the driver.
 """
-from __future__ import annotations
-
 from asyncio import AbstractEventLoop, Future
 from dataclasses import dataclass
 from typing import Final

@@ -16,8 +16,6 @@ D5  A message with timestamps too far ahead of the local clock is rejected befor
 
 No code here runs per operation. In a steady group none runs per batch either, because _driver.pyx handles those.
 """
-from __future__ import annotations
-
 import errno
 import logging
 from asyncio import AbstractEventLoop, Future, TimerHandle, wait

@@ -5,8 +5,6 @@ F1  Only changes are logged, not each attempt: when a peer starts failing, fails
 F2  The last failure is kept after the peer recovers, so that an operator can see later what went wrong.
 Runs on one loop's thread.
 """
-from __future__ import annotations
-
 import logging
 from collections import deque
 from collections.abc import Callable

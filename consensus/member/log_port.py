@@ -14,8 +14,6 @@ L5  Until the core learns of that (`cut_dropped`), later appends fail with them.
     mutex, not by the index: after a dropped replacement, the next index fits behind an operation that was to be
     replaced.
 """
-from __future__ import annotations
-
 import os
 from asyncio import AbstractEventLoop, Future
 from collections.abc import Callable

@@ -8,8 +8,6 @@ when a leader's snapshot replaces the log.
 G1  Each caller is notified exactly once, with a result or an error. end() notifies all that remain.
 Runs in the event loop in which it was created.
 """
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Final, Protocol

@@ -7,8 +7,6 @@ M3  A shortage of space or descriptors is no failure: the write is retried every
 M4  A new file gets a fresh incarnation id, and its replica is not admitted (consensus/raft/origin.py).
 M5  As in Kudu, a member is stored as its permanent UUID (consensus/transport/names.py).
 """
-from __future__ import annotations
-
 import errno
 import logging
 import os

@@ -1,6 +1,4 @@
 """How far a peer is behind its leader, for status reports and pages."""
-from __future__ import annotations
-
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 

@@ -8,8 +8,6 @@
 No method may block: the result of slow work is reported later, as an input of the core. Tests and the simulator
 substitute their own implementation of each.
 """
-from __future__ import annotations
-
 from asyncio import Future
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, NamedTuple, Protocol

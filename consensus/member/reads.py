@@ -5,8 +5,6 @@ nothing.
                 ^                                            |
                 +---- unready: nothing of this term is committed yet; retried after the next commit
 """
-from __future__ import annotations
-
 from asyncio import AbstractEventLoop, Future
 from bisect import insort
 from collections.abc import Callable

@@ -1,6 +1,4 @@
 """Derives the state with which the Raft core starts from a member's metadata and log."""
-from __future__ import annotations
-
 from typing import Any
 
 from consensus.member.metadata import MetadataFile

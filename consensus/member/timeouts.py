@@ -1,6 +1,4 @@
 """Validates the timeout of a request to a member. Pure."""
-from __future__ import annotations
-
 import math
 from typing import Any
 

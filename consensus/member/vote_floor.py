@@ -7,8 +7,6 @@ G1  The new floor is the end of the longest log, so the election loses nothing t
 G2  With synced logs, every voter must report its log. Without fsync a power loss is expected to lose writes, and must
     need no operator: a majority is then enough, once the others have been silent for as long as a leader would wait.
 """
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 

@@ -1,6 +1,4 @@
 """Callers that wait in the event loop for a response of the core or a state of the replica, not for a proposal."""
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Callable

@@ -1,6 +1,4 @@
 """What a new replica has learned about the other initial members while group_bootstrap.py probes them. Pure."""
-from __future__ import annotations
-
 from consensus.raft.effects import Alert
 
 

@@ -6,8 +6,6 @@ C3  `opid_index` is the index of the operation that carries the config, or INITI
     alone identifies the committed config, and compare-and-swap uses it.
 C4  A change adds, removes, promotes or demotes at most one voter, so the old and new majorities always overlap.
 """
-from __future__ import annotations
-
 from dataclasses import dataclass, field, replace
 from enum import Enum, IntEnum
 from typing import Final

@@ -18,8 +18,6 @@ on the type of the input to a handler in one of these modules:
 state.py has the state that they share, and invariants.py checks it. steady_state.py decides when fast_path.pyx may
 replace the core. The invariants R1 to R17 that comments and asserts cite are in docs/internals/raft.md.
 """
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, Final
 

@@ -4,8 +4,6 @@ D1  `index` never exceeds the last operation, and the operations up to it are du
 D2  Appends are identified by a batch number, not by an index: after a truncation, a late sync of the old operations
     must not count for the new ones at the same indexes.
 """
-from __future__ import annotations
-
 from collections import deque
 
 

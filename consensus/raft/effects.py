@@ -4,8 +4,6 @@ The driver performs a step's effects in order, and feeds the next input only aft
 and PersistOrigin must be durable before the next effect is performed. Append and Truncate are queued in the log, which
 reports their durability with LogDurable.
 """
-from __future__ import annotations
-
 from enum import Enum
 
 from consensus.raft.configuration import Config

@@ -2,8 +2,6 @@
 
 E1  Only voters of the active configuration count (R10), each once.
 """
-from __future__ import annotations
-
 from enum import Enum
 
 from consensus.raft.quorum import majority_size

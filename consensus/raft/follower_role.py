@@ -4,8 +4,6 @@ A request is checked in this order: whether it is well-formed, whether its term 
 operation matches, which of its operations are new, and which local ones they replace. Only then is anything appended.
 The response waits until the operations are durable (R13).
 """
-from __future__ import annotations
-
 from dataclasses import replace
 
 from consensus.raft import group_bootstrap, idle_groups

@@ -4,8 +4,6 @@ The probe is a VoteRequest that carries the replica's incarnation id (`incarnati
 the probe's number. A new replica responds with its own incarnation id, and any other with the initial members that it
 knows. As soon as a replica knows all incarnation ids, it sends the second round of probes.
 """
-from __future__ import annotations
-
 from consensus.raft.bootstrap_probe import BootstrapProbe
 from consensus.raft.effects import Alert, Alerted, Done, PersistOrigin, Role, Send
 from consensus.raft.inputs import FirstStart

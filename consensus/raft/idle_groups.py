@@ -15,8 +15,6 @@ Q2  An idle peer still gets a heartbeat about every `Timing.rest_us`, and starts
 Q3  No peer is idle while the group has an Apache Kudu follower, which cannot request safe time and so needs a new one
     with each heartbeat.
 """
-from __future__ import annotations
-
 from consensus.raft.inputs import Wake
 from consensus.raft.leader_safe_time import ask_leader
 from consensus.raft.leadership import Leadership

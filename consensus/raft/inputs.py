@@ -2,8 +2,6 @@
 
 `token` and `payload` are handles that the core hands through unread.
 """
-from __future__ import annotations
-
 from enum import Enum
 
 from consensus.raft.configuration import Change, Config

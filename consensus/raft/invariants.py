@@ -2,8 +2,6 @@
 
 Invariants that span replicas (R1, R3, R5 to R7, R13, R15, R16) are checked in tests/sim, which sees all of them.
 """
-from __future__ import annotations
-
 from consensus.raft.effects import Role
 from consensus.raft.election import Mode
 from consensus.raft.progress import Sending

@@ -2,8 +2,6 @@
 
 A leader appends and never truncates (R4). What it sends is in replication.py.
 """
-from __future__ import annotations
-
 from consensus.raft import idle_groups
 from consensus.raft.configuration import INITIAL_OPID_INDEX
 from consensus.raft.effects import Alert, Alerted, HealthChanged, ReadReady, Role

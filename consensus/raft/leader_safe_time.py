@@ -7,8 +7,6 @@
 An Apache Kudu voter keeps no timestamp lower bound. It counts as having the leader's while it withholds its vote from
 other candidates. The next leader's timestamps are then later as far as clocks agree, which is Kudu's own guarantee.
 """
-from __future__ import annotations
-
 from consensus.raft.effects import SafeTime, Send
 from consensus.raft.inputs import AdvanceSafeTime
 from consensus.raft.leadership import Leadership

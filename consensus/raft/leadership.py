@@ -1,6 +1,4 @@
 """State that only a leader has: its peers' progress, reads in flight and a leadership transfer. Pure."""
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from consensus.raft.configuration import Config

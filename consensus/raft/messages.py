@@ -3,8 +3,6 @@
 Messages hold no operation bytes. A Run names a range of operations, whose bytes the log and its cache own. `payload`
 (the operations' bytes) and `call` (the RPC that awaits a response) are handles that the core passes through unread.
 """
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import field
 from enum import IntEnum

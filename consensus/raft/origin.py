@@ -32,8 +32,6 @@ caught up. Its *vote floor* is then an OpId that covers all such operations. Unt
 election, and votes only for candidates whose logs do (R17). If the extent of a loss is unknown, the replica waits to be
 readmitted, and does not count as new for O1.
 """
-from __future__ import annotations
-
 from typing import Final
 
 from consensus.raft.value import value

@@ -14,8 +14,6 @@ P1  match_index < next_index: operations that the peer is known to have are not 
 P2  A rejection moves next_index only once. Responses to requests sent before the move are ignored, so the leader never
     spins.
 """
-from __future__ import annotations
-
 from collections import deque
 from enum import Enum
 

@@ -1,6 +1,4 @@
 """Majority arithmetic. Pure."""
-from __future__ import annotations
-
 from kudu_storage.common.majority import majority_size
 
 __all__ = ["majority_size", "majority_value"]

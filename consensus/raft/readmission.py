@@ -10,8 +10,6 @@
 `founders` lists the group's initial members with their incarnation ids. A peer that is listed with its current id has
 lost nothing, so the leader appends nothing for it.
 """
-from __future__ import annotations
-
 from consensus.raft.configuration import Change, ChangeType, Config, MemberType, changed
 from consensus.raft.effects import Alert, Alerted
 from consensus.raft.messages import Kind, Run, UpdateResponse

@@ -4,8 +4,6 @@ One config change at a time is appended and replicated like any operation (R9). 
 leader has committed an operation in its own term, no change is pending, and the committed config is the one that the
 caller has seen.
 """
-from __future__ import annotations
-
 from dataclasses import replace
 
 from consensus.raft.configuration import Change, ChangeType, Config, Configs, MemberType, changed, survivors

@@ -1,6 +1,4 @@
 """The reasons for which the core rejects a request. That changes nothing but, where stated, the term. Pure."""
-from __future__ import annotations
-
 from enum import Enum
 from typing import Final, Self
 

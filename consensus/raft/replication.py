@@ -2,8 +2,6 @@
 
 Progress alone determines what is sent. Nothing is sent twice unless the peer needs it again.
 """
-from __future__ import annotations
-
 from consensus.raft.effects import NeedsCopy, Replicate, Send
 from consensus.raft.messages import Run, UpdateRequest
 from consensus.raft.progress import Progress, Sending

@@ -1,6 +1,4 @@
 """Changes the heartbeat interval and timeouts of a running replica. Pure."""
-from __future__ import annotations
-
 from consensus.raft.inputs import Retime
 from consensus.raft.state import State
 from consensus.raft.timing import election_wait_us

@@ -15,8 +15,6 @@ A replica must not forget its lower bounds in a restart. Either its driver has p
 any bound that it could have known. That time is `Recovered.unsure_until`: its wall clock at startup plus the maximum
 clock skew. Starting with a lower bound that high instead would push all clocks further ahead with each restart.
 """
-from __future__ import annotations
-
 from collections import deque
 from typing import Final
 

@@ -18,12 +18,9 @@ number.
 | operations replaced | `truncate_after` |
 | commit index | `commit_to` |
 """
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
-from typing import TYPE_CHECKING
 
 from consensus.raft.configuration import Config, Configs
 from consensus.raft.durability import Durability
@@ -51,11 +48,9 @@ from consensus.raft.safe_time import SafeTimes
 from consensus.raft.terms import Terms
 from consensus.raft.timing import Timing, election_wait_us, first_election_wait_us
 from kudu_storage.common.opid import MINIMUM_OPID, OpId
-
-if TYPE_CHECKING:
-    from consensus.raft.bootstrap_probe import BootstrapProbe
-    from consensus.raft.election import Election
-    from consensus.raft.leadership import Leadership
+lazy from consensus.raft.bootstrap_probe import BootstrapProbe
+lazy from consensus.raft.election import Election
+lazy from consensus.raft.leadership import Leadership
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,6 +1,4 @@
 """A copy of a replica's Raft state for reporting, taken between two steps. Pure."""
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from consensus.raft.configuration import Config

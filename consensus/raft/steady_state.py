@@ -2,8 +2,6 @@
 
 Each condition here corresponds to a branch of the core that fast_path.pyx lacks. None can change while it is open.
 """
-from __future__ import annotations
-
 from consensus.raft.progress import Health, Progress, Sending
 from consensus.raft.state import State
 

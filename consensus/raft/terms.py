@@ -6,8 +6,6 @@ T1  Spans increase strictly in both index and term.
 T2  `base` is the last operation of which only the OpId is known, after log GC or a tablet copy. It is (0, 0) if there
     is none.
 """
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Iterable
 

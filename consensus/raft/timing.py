@@ -1,6 +1,4 @@
 """Heartbeat intervals, election timeouts and backoff. Pure: time is a number of microseconds that the driver reads."""
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final
 

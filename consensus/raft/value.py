@@ -3,8 +3,6 @@
 Only the type checker enforces immutability. With `frozen=True` each field costs a call of object.__setattr__, so a
 message of twelve fields takes 1.9 us instead of 0.3. A replicated batch creates thirty such values.
 """
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import dataclass_transform
 

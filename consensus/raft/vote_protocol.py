@@ -4,8 +4,6 @@ A replica votes once per term, and the vote is durable before it is sent (R3). I
 even if its own config says that it is not a voter: it may be one in a config that it has not received yet, and its vote
 may be decisive. A candidate asks and counts only voters (R10).
 """
-from __future__ import annotations
-
 from typing import Final
 
 from consensus.raft import group_bootstrap, idle_groups

@@ -1,6 +1,4 @@
 """Says which callers may use the RPC services of a replica that has mutual TLS (certificate_files.M2)."""
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Any

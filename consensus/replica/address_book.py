@@ -11,8 +11,6 @@ B1  A config that still has the address which the operator overrode does not win
 B2  Losing the file is harmless: without it the list wins, as if it had changed.
 The class is pure. `open_book` and `save_book` block on the disk.
 """
-from __future__ import annotations
-
 import logging
 import os
 from collections.abc import Mapping

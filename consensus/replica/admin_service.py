@@ -1,12 +1,10 @@
 """Serves the commands with which a client operates a group (consensus/client/admin.py). Runs in the replica's loop."""
-from __future__ import annotations
-
 import asyncio
 import json
 import secrets
 from collections.abc import Iterable
 from fnmatch import fnmatchcase
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from consensus.raft.configuration import Change, ChangeType, MemberType
 from consensus.raft.inputs import AppendNoOp
@@ -27,9 +25,7 @@ from kudu_storage.errors import (
 )
 from kudu_storage.fs.set_aside import copies_set_aside
 from kudu_storage.rpc.services import Request
-
-if TYPE_CHECKING:
-    from consensus.replica.replica import RaftReplica
+lazy from consensus.replica.replica import RaftReplica
 
 _OPEN_COMMANDS: Final = ("status", "probe", "hash")
 _ADMIN_COMMANDS: Final = ("add", "promote", "remove", "force_remove", "transfer", "snapshot", "begin_backup",

@@ -23,8 +23,6 @@ C9  Only a leader acknowledges an operation before it is agreed on: one of its o
     stores the record first, and also waits for the agreement if a peer in doubt may have read the old one. So a
     member with a suspect error reads a peer's record again if it has read it before that error.
 """
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple

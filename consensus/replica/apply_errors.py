@@ -3,8 +3,6 @@
 Such an error stops the member before it counts as an outcome, also if most members meet it, as when their disks fill up
 together. Any other error is an outcome, which the members compare (agreement.py).
 """
-from __future__ import annotations
-
 import errno
 from traceback import walk_tb
 from typing import Final

@@ -2,8 +2,6 @@
 
 For compatibility, a payload may be any buffer and a timeout any kind of number.
 """
-from __future__ import annotations
-
 import inspect
 from collections.abc import Callable, Iterable
 from typing import Any

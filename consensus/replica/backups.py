@@ -6,8 +6,6 @@ B1  The snapshot file is written last, once all other files are verified. A dire
 B2  A restored snapshot has no config. Its replica takes part in a first start like an empty one, but its incarnation id
     names the backup. So members of different backups form no group, and none joins a group that exists.
 """
-from __future__ import annotations
-
 import contextlib
 import glob
 import os

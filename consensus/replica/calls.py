@@ -2,8 +2,6 @@
 
 replica.py has the other half, its life cycle. Runs in the event loop in which the replica was started.
 """
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import copy

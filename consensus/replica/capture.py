@@ -5,8 +5,6 @@ D1  After an operation has failed, a state in memory is saved when its replica i
 D2  A state on disk is saved before its first operation, because the log cannot rebuild what it has then. Among several
     initial members, that is left out if it would delay the first write by a pass over the state that no hash takes too.
 """
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import inspect

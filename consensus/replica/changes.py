@@ -5,8 +5,6 @@ state allows a change (consensus/raft/reconfiguration.py).
 
 `by_wire` means that members reach each other over the network. Within one process they need no addresses.
 """
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
 from typing import Any, Final

@@ -2,15 +2,13 @@
 
 consensus/transport/client_wire.py has the messages. Runs in the replica's event loop.
 """
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import operator
 from collections.abc import Iterator
 from functools import partial
 from itertools import compress, repeat
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from consensus.member.rounds import Failure
 from consensus.replica._state_machine import is_request
@@ -27,9 +25,7 @@ from consensus.transport.krpc import KrpcTransport
 from kudu_storage.errors import BadFrame, KuduStorageError
 from kudu_storage.rpc.core.codes import RpcCode
 from kudu_storage.rpc.services import CallRefused, Handler, Request, Requests, Service
-
-if TYPE_CHECKING:
-    from consensus.replica.calls import ReplicaCalls
+lazy from consensus.replica.calls import ReplicaCalls
 
 
 class ClientService:

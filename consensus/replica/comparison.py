@@ -18,8 +18,6 @@ X5  A member that diverges stops, unless new code may have met something old: an
     Meanwhile it logs and votes in Raft, but applies and serves nothing. A peer that may lack its database sends none
     (disk_state.K6). The hash of a first state and a suspect error are no matter of code.
 """
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

@@ -8,8 +8,6 @@ O3  A learner may be unable to repeat an error whose cause has passed, and would
 O4  A snapshot from before this member's start may be of earlier code, and lack a table that later operations need. So a
     peer gets a fresh one, if it can be taken.
 """
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import math

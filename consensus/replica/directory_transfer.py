@@ -12,8 +12,6 @@ X2  A follower receives one directory at a time. It discards that for another sn
 X3  A complete directory is neither discarded nor received again: the snapshot file may name it even if writing that
     file has failed.
 """
-from __future__ import annotations
-
 import struct
 from collections.abc import Awaitable, Callable
 from typing import Final

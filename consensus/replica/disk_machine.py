@@ -1,6 +1,4 @@
 """DiskStateMachine, which users subclass if their state is in files of its own. disk_state.py calls its methods."""
-from __future__ import annotations
-
 from typing import Any
 
 from consensus.replica.state_machine import StateMachine

@@ -23,8 +23,6 @@ K6  The peers may lack a database that was larger than its first snapshot, so it
     least that size may replace it after a divergence (replica/comparison.X5). A leader's snapshot has to, once the
     member has fallen behind the log, and a copy is set aside first.
 """
-from __future__ import annotations
-
 import asyncio
 import concurrent.futures
 import inspect

@@ -1,6 +1,4 @@
 """The error with which a member stops whose outcome of an operation does not count. Pure."""
-from __future__ import annotations
-
 import shlex
 from typing import Final
 

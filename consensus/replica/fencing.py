@@ -3,8 +3,6 @@
 Programs use terms as fencing tokens, but no file says which terms the lost members have reached, or an earlier restore
 of the same backup. A group holds fewer than one election per millisecond, so the Unix time in that unit is beyond them.
 """
-from __future__ import annotations
-
 import time
 from typing import Final
 

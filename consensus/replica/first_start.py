@@ -1,6 +1,4 @@
 """Judges a first start without all members: by unsafe_first_start(), or of a lone founder. Pure."""
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 from consensus.raft.messages import UpdateRequest, VoteRequest

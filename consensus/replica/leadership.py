@@ -1,16 +1,11 @@
 """The context manager that `RaftReplica.leadership()` returns. Runs in the replica's event loop."""
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from types import TracebackType
-from typing import TYPE_CHECKING
 
 from kudu_storage.background.tasks import start_task
 from kudu_storage.errors import NotLeader, ReplicaError
-
-if TYPE_CHECKING:
-    from consensus.replica.calls import ReplicaCalls
+lazy from consensus.replica.calls import ReplicaCalls
 
 
 class Leadership:

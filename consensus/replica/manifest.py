@@ -5,8 +5,6 @@
 
 Numbers are little-endian. A directory is listed before its contents.
 """
-from __future__ import annotations
-
 import os
 import re
 import struct

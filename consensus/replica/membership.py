@@ -3,8 +3,6 @@
 The core decides which config is active (consensus/raft/configuration.py). This module passes the consequences on to the
 transport and the trail. Runs in the event loop, except for `open`.
 """
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Coroutine, Mapping
 from typing import Any

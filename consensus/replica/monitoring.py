@@ -2,23 +2,19 @@
 
 They serve requests whose path ends with `/status`, `/live` or `/metrics`, so they work under any prefix.
 """
-from __future__ import annotations
-
 import asyncio
 import dataclasses
 import json
 from collections.abc import Awaitable, Callable, Iterator
 from enum import Enum
 from http import HTTPStatus
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from consensus.raft.effects import Role
 from consensus.replica.status import Life, ReplicaStatus
 from kudu_storage.background.blocking import in_thread
 from kudu_storage.errors import ReplicaClosed, Timeout, WrongLoop
-
-if TYPE_CHECKING:
-    from consensus.replica.replica import RaftReplica
+lazy from consensus.replica.replica import RaftReplica
 
 _TIMEOUT_S: Final = 5.0         # for the replica's event loop, if it runs in another thread
 _TEXT: Final = "text/plain; charset=utf-8"

@@ -8,8 +8,6 @@ F3  Release 0.5.0 rejects unknown fields, but skips members of version 0. So wha
     a member: a NUL and a JSON object. In a snapshot, which members of earlier releases receive too, so is the checksum,
     without which one flipped bit could pass for an agreement and stop other members.
 """
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Mapping

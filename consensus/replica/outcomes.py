@@ -6,8 +6,6 @@ V1  The voters decide between success and failure, and then between the fingerpr
     most votes win. In a tie a success wins, and then the first fingerprint.
 V2  Nothing is decided that the silent voters could still change.
 """
-from __future__ import annotations
-
 import hashlib
 from bisect import bisect_left, bisect_right
 from collections import Counter

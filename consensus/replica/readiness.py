@@ -5,8 +5,6 @@ Y2  It has caught up once it has applied what was committed when it found a lead
     one. After its start, a follower must also have compared the outcomes of those operations, because its code may be
     new. A member that falls behind later stays ready until it stalls, or a busy group would have no ready member.
 """
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import shlex

@@ -2,8 +2,6 @@
 
 Everything is synced before the core is made (W8). A leader's snapshot replaces the log, the term and the config here.
 """
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import logging

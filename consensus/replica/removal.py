@@ -12,8 +12,6 @@ A config that was forced on a lagging log can have a lower index than those that
 the jump of its term (fencing.py), which an old copy of a member's directory lacks.
 A replica that was added again stays removed until its own log says so, because it would campaign with its old config.
 """
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

@@ -8,8 +8,6 @@ E1  The vote floor is durable before any file is moved. It is recorded even if n
 E2  Only the signal gives up a state on disk that is ahead of its log, or the files of a key that is lost. They may be
     the only copy, and nothing can set the former aside or read the latter again.
 """
-from __future__ import annotations
-
 import contextlib
 import glob
 import os

@@ -7,8 +7,6 @@ This file has its life cycle: it combines a Member, which runs the protocol, wit
 a user's state machine and a transport. The request methods are in calls.py. A replica runs in the event loop in which
 it was started, and one loop may run many. Only executors and the log's own threads touch files.
 """
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import errno
@@ -103,6 +101,7 @@ from kudu_storage.rpc.certificate_files import Tls, check_tls, server_options
 from kudu_storage.wal.log import Log
 from kudu_storage.wal.loss_record import read_losses, record_losses
 from kudu_storage.wal.options import check_scrub
+lazy from consensus.replica.scrub import scrub_replica
 
 _log = logging.getLogger(__name__)
 # Kudu's defaults, except for a timeout that replaces a hung leader within 1.5 s. A leader that exits is noticed at
@@ -369,8 +368,6 @@ class RaftReplica(ReplicaCalls):
             found.log.close()
             raise
         if self._scrub_options is not None:
-            from consensus.replica.scrub import scrub_replica
-
             scrub_replica(self, found.log, self._scrub_options)
         return found
 

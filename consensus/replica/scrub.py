@@ -1,9 +1,6 @@
 """A replica's snapshot and metadata as items of its scrub. Does blocking I/O."""
-from __future__ import annotations
-
 import weakref
 from collections.abc import Iterator
-from typing import TYPE_CHECKING
 
 from consensus.replica.repair import advise
 from consensus.replica.snapshot_directories import SnapshotDirectories
@@ -16,9 +13,7 @@ from kudu_storage.wal.scrub.items import Item, file_identity, file_item
 from kudu_storage.wal.scrub.reader import DiskReader
 from kudu_storage.wal.scrub.store_scrub import start_scrub
 from kudu_storage.wal.scrub_options import ScrubOptions
-
-if TYPE_CHECKING:
-    from consensus.replica.replica import RaftReplica
+lazy from consensus.replica.replica import RaftReplica
 
 
 def scrub_replica(replica: RaftReplica, log: Log, options: ScrubOptions) -> None:

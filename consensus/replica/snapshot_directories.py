@@ -8,8 +8,6 @@ S2  No file is held in memory.
 S3  An encrypted replica encrypts these files too. The manifest describes their plaintext. A state machine saves into,
     and loads from, a directory of plaintext that exists only meanwhile.
 """
-from __future__ import annotations
-
 import contextlib
 import os
 import shutil

@@ -7,8 +7,6 @@ N3  A snapshot's directory is removed once a newer snapshot is durable and no pi
     file may or may not have been written stays until the next start.
 An executor does the file I/O.
 """
-from __future__ import annotations
-
 import asyncio
 import logging
 from asyncio import AbstractEventLoop

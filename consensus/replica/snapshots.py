@@ -14,8 +14,6 @@ From version 2 on, the state begins with the 8-byte size of the table of request
 In version 3, the rest of the state is the list of the directory's files (manifest.py).
 Numbers are little-endian. Log GC may remove the operations up to `index`, but only once the file is durable.
 """
-from __future__ import annotations
-
 import struct
 from typing import Final, NamedTuple
 

@@ -3,8 +3,6 @@
 It need not survive a crash: a file left by an earlier process is overwritten. The event loop touches no file. An
 encrypted replica gives each chunk a key that exists only in memory, because an offset can be written again.
 """
-from __future__ import annotations
-
 import os
 import secrets
 from functools import partial

@@ -2,8 +2,6 @@
 
 Runs in the replica's event loop. A state machine that blocks that loop loses the leadership without this.
 """
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable

@@ -15,8 +15,6 @@ A6  A time slice in which an outcome is in doubt is delivered only once the witn
 A7  A state on disk is not given an operation again that it has rolled back with the group's agreement. If the cause of
     the error were gone, the operation would change the state for good.
 """
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import inspect
@@ -24,7 +22,7 @@ import logging
 import operator
 from asyncio import AbstractEventLoop
 from collections.abc import AsyncIterator, Callable, Coroutine
-from typing import TYPE_CHECKING, Any, Final, Protocol
+from typing import Any, Final, Protocol
 
 from consensus.member._log_port import Applicable
 from consensus.member.rounds import Failure
@@ -39,9 +37,7 @@ from kudu_storage.background.tasks import start_task
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import Collected, ReplicaClosed, ResultUnavailable, Unsupported, WrongType
 from kudu_storage.wal.log_batches import NativeRun
-
-if TYPE_CHECKING:
-    from consensus.replica.versions import Versions
+lazy from consensus.replica.versions import Versions
 
 _log = logging.getLogger(__name__)
 _HASHES_MAX: Final = 16

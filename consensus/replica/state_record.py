@@ -1,6 +1,4 @@
 """What is known about a state machine's own files beyond their index. Does blocking I/O."""
-from __future__ import annotations
-
 from kudu_storage.fs import Disk
 from kudu_storage.wal.loss_record import record_losses
 

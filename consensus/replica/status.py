@@ -1,6 +1,4 @@
 """The values in which a replica reports its status. Pure."""
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from enum import Enum
 from typing import Any

@@ -3,22 +3,18 @@
 The work is done in the replica's event loop, which must be running. A method returns or raises shortly after its
 timeout at the latest, even if that loop hangs or ends.
 """
-from __future__ import annotations
-
 import asyncio
 import concurrent.futures
 import time
 from collections.abc import Callable, Coroutine, Iterable, Mapping
-from typing import TYPE_CHECKING, Any, Final, Protocol
+from typing import Any, Final, Protocol
 
 from consensus.member.timeouts import seconds_of
 from consensus.replica.changes import ConfigPlan
 from kudu_storage.common.opid import OpId
 from kudu_storage.common.times import Duration
 from kudu_storage.errors import ReplicaClosed, Timeout, WrongLoop
-
-if TYPE_CHECKING:
-    from consensus.replica.status import Transferred
+lazy from consensus.replica.status import Transferred
 
 TIMEOUT_S: Final = 10.0
 # Extra time for the loop to report its own timeout, before the calling thread gives up on it.

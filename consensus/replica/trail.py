@@ -10,8 +10,6 @@ H3  An isolated member repeats its pre-election indefinitely. The repetitions ar
     out the events that led to them.
 Each line also goes to the program's log. Runs in the event loop.
 """
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -3,8 +3,6 @@
 A proposer in this process goes on waiting for its error. A client gets `Timeout` and tries again, because the requests
 that have arrived together share one response. So its retries are withheld too, until the first attempt is agreed on.
 """
-from __future__ import annotations
-
 from asyncio import AbstractEventLoop, Future
 from collections import deque
 from collections.abc import Sequence

@@ -6,8 +6,6 @@ N2  A voter that states no version is trusted with the versions that the group h
 N3  Each success raises a floor, below which no code may run, to its version or that of the oldest voter.
 N4  Version 1 sets no floor if code without versions has applied it: a program may number its old operations afterwards.
 """
-from __future__ import annotations
-
 import operator
 from collections.abc import Collection, Iterable, Mapping
 from typing import Any, NamedTuple

@@ -1,6 +1,4 @@
 """Validates the "host:port" addresses of peers, which need a port and a host that can be resolved. Pure."""
-from __future__ import annotations
-
 from ipaddress import AddressValueError, IPv4Address, IPv6Address
 from typing import Final
 

@@ -3,8 +3,6 @@
 Each is a coroutine that fills a response. The rules are in the Raft core, which it reaches through ReplicaAdmin.
 May not touch: sockets.
 """
-from __future__ import annotations
-
 from typing import Final
 
 from consensus.raft.configuration import Change

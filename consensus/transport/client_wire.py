@@ -12,8 +12,6 @@ Each group has a service of its own name. Numbers are little-endian.
 A Propose request is logged as it is, so that every member learns its id with its payload. The errors of a replica, such
 as NotLeader, are RPC errors. So they cannot be confused with an outcome, which comes from the state machine.
 """
-from __future__ import annotations
-
 import struct
 from typing import Any, Final, NamedTuple
 

@@ -2,8 +2,6 @@
 
 Each direction is one function. As in Kudu, a tombstoned replica responds with TABLET_NOT_FOUND.
 """
-from __future__ import annotations
-
 from enum import Enum, IntEnum
 from typing import Final
 

@@ -7,8 +7,6 @@ That member then has no address.
 Kudu's RaftPeerPB has no field for a name. The name is sent in NAME_FIELD, which Kudu does not know but preserves. So
 members know the names of those that were added later, even after a restart with the initial peer list.
 """
-from __future__ import annotations
-
 from typing import Any, Final
 
 from google.protobuf.message import DecodeError

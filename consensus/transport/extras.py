@@ -2,8 +2,6 @@
 
 Kudu skips fields that it does not know, and keeps them when it rewrites a file. A Kudu replica sends none of these.
 """
-from __future__ import annotations
-
 import secrets
 from typing import Any, Final, NamedTuple
 

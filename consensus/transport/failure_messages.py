@@ -1,6 +1,4 @@
 """Describes, for log lines and status reports, why an RPC to a peer failed. Pure."""
-from __future__ import annotations
-
 import re
 from typing import Final
 

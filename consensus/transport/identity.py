@@ -1,6 +1,4 @@
 """This server's identity: GenericService.GetStatus, which Kudu's tool asks before it asks for anything else."""
-from __future__ import annotations
-
 from typing import Any, Protocol
 
 from consensus.transport.addresses import split_address

@@ -16,8 +16,6 @@ T3  After `stop` nothing is delivered. Pending requests get an error.
 T4  Operations are encoded once per range, not once per peer.
 May not touch: files. Runs on one loop's thread.
 """
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable, Mapping, Sequence

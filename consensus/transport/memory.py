@@ -6,8 +6,6 @@
 As over a network, delivery is not guaranteed, nothing is delivered from within a call, and a replica that stops resets
 its connections. Payloads are not copied. May not touch: files, sockets.
 """
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable

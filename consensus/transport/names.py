@@ -4,8 +4,6 @@ On the wire and on disk a replica is identified by 32 hexadecimal digits, as in 
 instead, and `Names` maps both ways. A UUID without a name is its own name. So servers that use only UUIDs need no
 table, and a peer that joins later can be reached before its name is known.
 """
-from __future__ import annotations
-
 import hashlib
 import re
 from collections.abc import Iterable

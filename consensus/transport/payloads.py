@@ -6,8 +6,6 @@
 
 The leader encodes operations once. In each form they pass to a log or a request without being parsed in Python.
 """
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any, Final, NamedTuple
 

@@ -7,8 +7,6 @@ P3  An RPC that is not sent raises. One that is sent ends with exactly one `on_d
 P4  An address that the leader master has announced overrides those in Raft configs, which may be older.
 May not touch: files. Runs on one loop's thread.
 """
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

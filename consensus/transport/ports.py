@@ -1,6 +1,4 @@
 """The protocols through which the transport reaches the replicas and their server. Opens nothing."""
-from __future__ import annotations
-
 from typing import NamedTuple, Protocol, runtime_checkable
 
 from consensus.raft.configuration import Change

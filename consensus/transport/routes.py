@@ -3,8 +3,6 @@
 A route also records which connection each peer uses, so that the exit of a peer's process is noticed at once.
 May not touch: sockets. Runs on one loop's thread.
 """
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Protocol

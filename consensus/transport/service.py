@@ -6,8 +6,6 @@ V2  Each request gets exactly one response: from here, from the replica's `reply
 No Raft rule is here: the core decides whether a sender, term or config is acceptable.
 May not touch: files.
 """
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import Any, Final
 
@@ -240,4 +238,3 @@ def _parsed(message_type: Any, request: Request) -> Any:
         return parse(message_type, request.message)
     except BadFrame as error:
         raise _unparsed(error) from None
-

@@ -15,8 +15,6 @@ C4  A complete snapshot is confirmed only once more, for a sender that has lost 
     again, because the replica may have ignored it, as it does before its readmission.
 May not touch: files. Runs on one loop's thread.
 """
-from __future__ import annotations
-
 import asyncio
 import struct
 from collections.abc import Awaitable, Callable

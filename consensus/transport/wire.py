@@ -11,8 +11,6 @@ Kudu's messages have no fields for these values:
 - `seq`, and a vote response's `term` and `is_pre_election`, are not sent. The caller keeps them with the RPC.
 Whatever the input, parsers raise only BadFrame.
 """
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterable
 from typing import Any, Final, NamedTuple

@@ -4,8 +4,6 @@ The user's name comes from connection negotiation. With --rpc_authentication=req
 Otherwise a caller may claim any name, and these checks guard only against mistakes.
 May not touch: files, sockets.
 """
-from __future__ import annotations
-
 import enum
 from collections.abc import Callable, Sequence
 from typing import Any

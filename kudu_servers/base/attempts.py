@@ -2,8 +2,6 @@
 
 Runs on the event loop.
 """
-from __future__ import annotations
-
 import time
 from typing import Final
 

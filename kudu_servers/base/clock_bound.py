@@ -7,8 +7,6 @@ into a snapshot that was already served.
 The file is written at most ten times a second and is not synced, so it survives the process but not the machine. A
 server on a machine that has just started waits instead, until every clock has passed whatever it may have promised.
 """
-from __future__ import annotations
-
 import asyncio
 import logging
 from pathlib import Path

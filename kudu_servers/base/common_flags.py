@@ -1,6 +1,4 @@
 """The flags of every server, with Kudu's names and defaults; only the address to listen on is loopback. Pure."""
-from __future__ import annotations
-
 from typing import Final
 
 from consensus.transport.addresses import split_address

@@ -5,8 +5,6 @@ D1  The WAL and metadata directories are formatted only if all directories are e
 D2  The top-level directories lose the permissions in --umask, which keeps other users from rows and the masters' keys.
     Only the command sets the process's umask (process.py), since a server may be embedded in another program.
 """
-from __future__ import annotations
-
 import logging
 import os
 import re

@@ -1,6 +1,4 @@
 """The flags of encryption at rest, and the key provider that they name."""
-from __future__ import annotations
-
 import logging
 from dataclasses import fields
 from typing import Final

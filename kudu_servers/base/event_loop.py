@@ -1,6 +1,4 @@
 """The event loop of a server's process: asyncio's own, whose iterations and timers are native (loop_base.pyx)."""
-from __future__ import annotations
-
 import asyncio
 import selectors
 

@@ -1,6 +1,4 @@
 """Kudu's flags that inject faults into connection negotiation, for tests of clients. Pure."""
-from __future__ import annotations
-
 from typing import Final
 
 from kudu_servers.base.flags import INT32, Flag, Flags

@@ -11,8 +11,6 @@
      not support it, it uses the nearest number that it does, and warns.
 Reads flag files, nothing else.
 """
-from __future__ import annotations
-
 import codecs
 import difflib
 import os

@@ -1,6 +1,4 @@
 """Kudu's GenericService: a server's status, flags, clock and memory. May not touch: files."""
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 from typing import Any, Final

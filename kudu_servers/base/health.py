@@ -4,8 +4,6 @@ The RPC is described in kudu_storage/protos/kudu_storage/health.proto. A request
 cannot make the server connect to an address that it does not use anyway.
 May not touch: files. Runs on the event loop.
 """
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Callable, Iterator, Sequence

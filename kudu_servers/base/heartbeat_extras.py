@@ -2,8 +2,6 @@
 
 Kudu skips fields that it does not know, and sends none of these.
 """
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

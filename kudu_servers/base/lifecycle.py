@@ -1,6 +1,4 @@
 """The lifecycle of a server in this process: it is started once and shut down in order. Runs on one event loop."""
-from __future__ import annotations
-
 import asyncio
 from abc import ABC, abstractmethod
 from contextlib import AsyncExitStack, suppress

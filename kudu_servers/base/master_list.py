@@ -1,6 +1,4 @@
 """The masters of a cluster, as a master or a tablet server names them in a heartbeat or its response. Pure."""
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from consensus.transport.extras import bytes_of, put_bytes

@@ -12,13 +12,11 @@ L6  Memory that is set aside for the block cache is no reason to refuse a scan. 
     the cache stops growing, except for its first quarter.
 Runs on one loop's thread, except for the methods that say otherwise.
 """
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging
 import time
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from kudu_servers.base.flags import Flags
 from kudu_servers.base.process_memory import ProcessMemory
@@ -32,9 +30,7 @@ from kudu_storage.process.machine_memory import machine_bytes, physical_bytes
 from kudu_storage.rpc.large_frames import LargeFrames
 from kudu_storage.tablet.scheduler import Scheduler
 from kudu_storage.tablet.scheduling.memory_budget import default_budget_bytes
-
-if TYPE_CHECKING:
-    from kudu_servers.tablet_replica.shared import Shared
+lazy from kudu_servers.tablet_replica.shared import Shared
 
 PROCESS_BYTES_MIN: Final = 128 * MIB    # an idle server has about half of it
 _MACHINE_SHARE: Final = 0.8             # as in Kudu; the rest is for the kernel and its page cache

@@ -3,8 +3,6 @@
 Both are empty, but the first must not be formatted: blocks written there would be hidden once the disk is mounted
 again. So the server records the mount point of each data directory that is on another file system than its metadata.
 """
-from __future__ import annotations
-
 import logging
 import os
 from pathlib import Path

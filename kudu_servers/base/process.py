@@ -3,8 +3,6 @@
 SIGTERM and SIGINT shut it down gracefully. A second signal ends it at once, which its files survive like any crash.
 SIGHUP reopens the log file, and reloads the files that the server watches. It is ignored while no loop runs.
 """
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import gc

@@ -1,6 +1,4 @@
 """The memory of the server's process, as the kernel and the allocators count it."""
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from typing import Final, NamedTuple

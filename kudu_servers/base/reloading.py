@@ -6,8 +6,6 @@ L2  A change is loaded once the files have been the same for one interval, and t
 The files are polled, because inotify misses changes on network file systems and swaps of a parent's symbolic link.
 Runs on one loop's thread; an executor does the file I/O.
 """
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -1,6 +1,4 @@
 """The flags of replicated tablets, on tablet servers and masters alike, and the options that they stand for. Pure."""
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Final
 

@@ -1,6 +1,4 @@
 """The flags that secure every server, and the options that they stand for. Pure."""
-from __future__ import annotations
-
 from dataclasses import fields
 from typing import Any, Final
 

@@ -4,8 +4,6 @@
 
 Runs on one loop's thread; an executor does the file I/O.
 """
-from __future__ import annotations
-
 import asyncio
 import functools
 import json

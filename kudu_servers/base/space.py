@@ -5,8 +5,6 @@ deletions go on and may use the reserve, because they are how the server gets sp
 the deletions that a shortage has failed, since an idle server would otherwise keep that space.
 Runs on one loop's thread; an executor asks the file systems.
 """
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -3,8 +3,6 @@
 A start is complete once the server listens and has bootstrapped its replicas. It does not depend on other servers:
 otherwise `systemctl start` of a cluster's first master would wait for the second. Runs on the event loop.
 """
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

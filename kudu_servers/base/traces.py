@@ -3,8 +3,6 @@
 Spans are created in a thread after the RPC, since an exporter may block. OpenTelemetry does nothing until a program
 imports it and sets a provider, so this module never imports it first.
 """
-from __future__ import annotations
-
 import logging
 import math
 import sys
@@ -12,6 +10,8 @@ import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from typing import Final
+
+lazy from opentelemetry import trace
 
 from kudu_servers.base.flags import Flags
 from kudu_storage.common.version import __version__
@@ -59,8 +59,6 @@ class Traces:
                 self.close()
 
     def _export(self, call: CallRecord, ended_ns: int) -> None:
-        from opentelemetry import trace
-
         began_ns = ended_ns - int(call.seconds * 1e9)
         span = trace.get_tracer("kudu_storage", __version__).start_span(
             f"{call.service}/{call.method}", kind=trace.SpanKind.SERVER, start_time=began_ns, attributes={

@@ -3,8 +3,6 @@
 Kudu's heartbeat has no place for these. Its master skips the field, and its tablet servers send none. The field holds
 `_FIXED`, followed by one `_LAG` for each follower that lags. Another layout needs another field number.
 """
-from __future__ import annotations
-
 import struct
 from typing import Final, NamedTuple
 

@@ -4,15 +4,16 @@
 
 The thread has its own event loop, so neither HTTP nor TLS delays Raft.
 """
-from __future__ import annotations
-
 import asyncio
 import importlib.util
 import logging
 import socket
 import threading
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
+lazy import ssl
+
+lazy from uvicorn.protocols.http.h11_impl import H11Protocol
 
 from consensus.transport.addresses import join_address
 from kudu_servers.base.common_flags import addresses_of
@@ -22,9 +23,6 @@ from kudu_servers.base.web_certificate import WebCertificate
 from kudu_servers.security.expiries import Expiries
 from kudu_storage.background.blocking import in_thread
 from kudu_storage.errors import ConnectionLost, InvalidArgument, MissingExtra
-
-if TYPE_CHECKING:
-    import ssl
 
 LIBRARIES: Final = ("jinja2", "prometheus_client", "starlette", "uvicorn")
 CONNECTIONS_MAX: Final = 256
@@ -143,8 +141,6 @@ class WebPort:
 def _bounded_protocol() -> type[asyncio.Protocol]:
     """Return a protocol that closes the oldest connection beyond the limit. Uvicorn's own limit leaves idle ones open,
     which would lock readers out and use up the file descriptors that logs need."""
-    from uvicorn.protocols.http.h11_impl import H11Protocol
-
     oldest_first: dict[H11Protocol, asyncio.Transport] = {}
 
     class Bounded(H11Protocol):

@@ -3,8 +3,6 @@
 The listening socket keeps the first TLS context, whose callback switches each handshake to the latest one. No context
 is modified once it is in use: OpenSSL does not allow that, and a failed load would leave it without a key.
 """
-from __future__ import annotations
-
 import contextlib
 import os
 import ssl

@@ -2,8 +2,6 @@
 
 Pages and metrics describe all tables, so they have one password for administrators, and no privileges for each user.
 """
-from __future__ import annotations
-
 import base64
 import codecs
 import hmac

@@ -1,7 +1,7 @@
 """`kudu-storage local_replica cmeta set_term` and `unsafe_recreate`, registered through entry points."""
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Final
+from typing import Final
+lazy from contextlib import suppress
+lazy from pathlib import Path
 
 import click
 
@@ -9,12 +9,18 @@ from kudu_storage.cli.local_replica import parse_voter
 from kudu_storage.cli.online.command import OnlineCommand
 from kudu_storage.cli.roots import find_roots, with_root_flags
 from kudu_storage.cli.unsafe import announce, with_dry_run
-
-if TYPE_CHECKING:
-    from pathlib import Path
-
-    from kudu_storage.fs.files.layout import TabletFiles
-    from kudu_storage.fs.roots import ServerRoots
+lazy from kudu_storage.client.cluster import statuses
+lazy from kudu_storage.errors import CorruptionError, InvalidArgument, NotFound
+lazy from kudu_storage.fs.consensus_metadata import (
+    back_up,
+    new_consensus_metadata,
+    read_consensus_metadata,
+    write_consensus_metadata,
+)
+lazy from kudu_storage.fs.file_system import locked
+lazy from kudu_storage.fs.files.layout import CONSENSUS_META, TabletFiles
+lazy from kudu_storage.fs.roots import ServerRoots
+lazy from kudu_storage.local_replica.copy.last_logged import last_logged_op_id
 
 # Elections must still be able to increment a term.
 _TERM_MAX: Final = 2**62
@@ -27,10 +33,6 @@ _TERM_MAX: Final = 2**62
 @with_dry_run
 def set_term(tablet: str, term: int, fs_wal_dir: str, fs_data_dirs: str, fs_metadata_dir: str, dry_run: bool) -> None:
     """Raise the Raft term of a TABLET's local replica to TERM. The old file is kept beside the new one."""
-    from kudu_storage.errors import InvalidArgument, NotFound
-    from kudu_storage.fs.consensus_metadata import back_up, read_consensus_metadata, write_consensus_metadata
-    from kudu_storage.fs.file_system import locked
-
     roots = find_roots(None, fs_wal_dir, fs_data_dirs, fs_metadata_dir, to_write=True)
     with locked(roots):
         path = roots.tablet(tablet).cmeta_path
@@ -63,9 +65,6 @@ def unsafe_recreate(tablet: str, term: int, index: int, peers: tuple[str, ...], 
     TERM is the current Raft term, and INDEX the OpId index of the configuration; write `--` before an INDEX of -1.
     `cluster ksck --ksck_format=plain_full` shows both for the other replicas. The replica's vote is lost.
     """
-    from kudu_storage.fs.consensus_metadata import back_up, new_consensus_metadata, write_consensus_metadata
-    from kudu_storage.fs.file_system import locked
-
     message = new_consensus_metadata(term, index, [parse_voter(peer) for peer in peers])
     roots = find_roots(None, fs_wal_dir, fs_data_dirs, fs_metadata_dir, to_write=True)
     with locked(roots):
@@ -81,13 +80,6 @@ def unsafe_recreate(tablet: str, term: int, index: int, peers: tuple[str, ...], 
 
 def _path_to_recreate(roots: ServerRoots, files: TabletFiles, term: int, force: bool) -> Path:
     """Return where the consensus metadata belongs. Raises an error if it should not be written with this term."""
-    from contextlib import suppress
-
-    from kudu_storage.client.cluster import statuses
-    from kudu_storage.errors import CorruptionError, InvalidArgument, NotFound
-    from kudu_storage.fs.files.layout import CONSENSUS_META
-    from kudu_storage.local_replica.copy.last_logged import last_logged_op_id
-
     if files.superblock_path is None:
         raise NotFound(f"tablet {files.tablet_id} has no tablet-meta file", path=str(roots.metadata_root),
                        advice="--fs_metadata_dir=DIR")

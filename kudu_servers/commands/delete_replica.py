@@ -1,9 +1,6 @@
 """The command `kudu-storage local_replica delete`, registered through an entry point."""
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator, Sequence
-from typing import TYPE_CHECKING
 
 import click
 
@@ -11,10 +8,14 @@ from kudu_storage.cli.online.command import OnlineCommand
 from kudu_storage.cli.progress import StatusLine
 from kudu_storage.cli.roots import find_roots, with_root_flags
 from kudu_storage.cli.unsafe import announce, with_dry_run
-
-if TYPE_CHECKING:
-    from kudu_servers.tablet_manager.offline import Deletion
-    from kudu_storage.fs.roots import ServerRoots
+lazy from kudu_servers.tablet_manager.files import ReplicaFiles
+lazy from kudu_servers.tablet_manager.offline import Deletion, plan_deletions
+lazy from kudu_storage.errors import InvalidArgument
+lazy from kudu_storage.fs.files.layout import WALS
+lazy from kudu_storage.fs.offline import stopped_server
+lazy from kudu_storage.fs.roots import ServerRoots
+lazy from kudu_storage.wal.archive.deletion import record_deletion
+lazy from kudu_storage.wal.archive_record import read_record
 
 
 @click.command("delete", cls=OnlineCommand)
@@ -32,11 +33,6 @@ def delete(tablets: str, fs_wal_dir: str, fs_data_dirs: str, fs_metadata_dir: st
 
     Rows that no other replica has are lost. If the command is interrupted, run it again.
     """
-    from kudu_servers.tablet_manager.files import ReplicaFiles
-    from kudu_servers.tablet_manager.offline import plan_deletions
-    from kudu_storage.errors import InvalidArgument
-    from kudu_storage.fs.offline import stopped_server
-
     patterns = [pattern for pattern in tablets.split(",") if pattern]
     if not patterns:
         raise InvalidArgument("no tablet identifiers provided")
@@ -62,10 +58,6 @@ def delete(tablets: str, fs_wal_dir: str, fs_data_dirs: str, fs_metadata_dir: st
 @contextlib.contextmanager
 def _telling_archive(deletion: Deletion, roots: ServerRoots) -> Iterator[None]:
     """Keep a restore from bringing back a tablet whose only replica the block deletes, or else warn."""
-    from kudu_storage.fs.files.layout import WALS
-    from kudu_storage.wal.archive.deletion import record_deletion
-    from kudu_storage.wal.archive_record import read_record
-
     log, record = str(roots.wal_root / WALS / deletion.tablet_id), None
     with contextlib.suppress(OSError):      # A replica that cannot be read can still be deleted.
         record = read_record(log)

@@ -1,6 +1,4 @@
 """The commands `kudu-storage up`, `quickstart` and `test mini_cluster`, registered through entry points."""
-from __future__ import annotations
-
 import contextlib
 import signal
 import sys
@@ -17,6 +15,8 @@ from kudu_servers.local.layout import count_of, kept_ports
 from kudu_servers.local.supervisor import KEEP_TABLES
 from kudu_storage.fs.files.presence import exists
 from kudu_storage.wal.way_out import command
+lazy from kudu_servers.local.control_shell import serve
+lazy from kudu_servers.local.quickstart import steps
 
 _MASTER_PORT: Final = 7051
 _POLL_S: Final = 0.5
@@ -116,8 +116,6 @@ def _greeting(cluster: LocalCluster, *, is_kept: bool) -> str:
 def quickstart(engine: str) -> None:
     """Start a cluster, write rows, kill the leader, and verify that no row was lost. Removes its files."""
     last = time.monotonic()
-    from kudu_servers.local.quickstart import steps
-
     with contextlib.closing(steps(engine)) as done:
         for step in done:
             click.echo(f"{time.monotonic() - last:6.2f} s  {step}")
@@ -143,6 +141,4 @@ def mini_cluster(serialization: str, engine: str) -> None:
     {"startCluster": {}}
     {"getMasters": {}}
     """
-    from kudu_servers.local.control_shell import serve
-
     serve(sys.stdin.buffer, sys.stdout.buffer, is_json=serialization == "json", engine=engine)

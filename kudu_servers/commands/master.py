@@ -1,6 +1,4 @@
 """`kudu-storage master run`: plugged into the command by entry point."""
-from __future__ import annotations
-
 import click
 
 from kudu_servers.commands.server import ServerCommand

@@ -1,18 +1,24 @@
 """The `kudu-storage node` commands. Each finds the node's address and certificates in its directory."""
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import Any
+lazy import asyncio
+lazy import contextlib
+lazy import logging
+lazy import signal
+lazy import time
 
 import click
 
 from kudu_storage.cli.flags import FlagCommand
 from kudu_storage.cli.tls_options import take_tls, with_tls
 from kudu_storage.cli.units import Bytes, FractionalSeconds
-
-if TYPE_CHECKING:
-    from kudu_servers.node.group import Group
-    from kudu_servers.node.settings import Settings
+lazy from kudu_servers.node import recovery
+lazy from kudu_servers.node.adoption import check_not_a_tablet
+lazy from kudu_servers.node.directory import read_arguments
+lazy from kudu_servers.node.group import Group
+lazy from kudu_servers.node.home import Home
+lazy from kudu_servers.node.settings import Settings
+lazy from kudu_storage.errors import NotFound
 
 _directory = click.argument("directory", metavar="DIR", type=click.Path(file_okay=False, resolve_path=True))
 
@@ -40,14 +46,6 @@ def run(directory: str, **options: Any) -> None:
     The programs that open DIR become its clients, and one of them serves it again when this command ends. An option
     that is not given follows the arguments of the program that has last opened DIR. A new DIR needs --me.
     """
-    import logging
-    import signal
-
-    from kudu_servers.node.adoption import check_not_a_tablet
-    from kudu_servers.node.directory import read_arguments
-    from kudu_servers.node.home import Home
-    from kudu_servers.node.settings import Settings
-
     options["tls"] = take_tls(options)
     options["peers"] = _by_name("--peers", "a=db-1:7050", options["peers"].split(",")) if options["peers"] else None
     options["flags"] = _by_name("--flags", "max_cell_size_bytes=1048576", options["flags"]) or None
@@ -91,10 +89,6 @@ def status(directory: str) -> None:
 @_timeout(600)
 def ready(directory: str, timeout: float) -> None:
     """Wait until a node has caught up. `node status` then says whether another one may be stopped."""
-    import time
-
-    from kudu_servers.node.directory import read_arguments
-
     ends_at = time.monotonic() + timeout
     while read_arguments(directory) is None and time.monotonic() < ends_at:     # Its program may be starting.
         time.sleep(0.1)
@@ -136,12 +130,6 @@ def recover(directory: str, dry_run: bool, timeout: float) -> None:
 
     DIR is the directory of a remaining node, which may be running or stopped. The other remaining nodes must run.
     """
-    import contextlib
-
-    from kudu_servers.node import recovery
-    from kudu_servers.node.adoption import check_not_a_tablet
-    from kudu_servers.node.home import Home
-
     async def work(group: Group) -> None:
         survey = await recovery.survey_of_loss(group, timeout)
         if (objection := recovery.objection(survey)) is not None:
@@ -156,10 +144,6 @@ def recover(directory: str, dry_run: bool, timeout: float) -> None:
 
 
 def _stored_settings(directory: str) -> Settings:
-    from kudu_servers.node.directory import read_arguments
-    from kudu_servers.node.settings import Settings
-    from kudu_storage.errors import NotFound
-
     if (arguments := read_arguments(directory)) is None:
         raise NotFound("no program has opened this directory as a node", path=directory,
                        advice="the path that Node.open() is given")
@@ -167,10 +151,6 @@ def _stored_settings(directory: str) -> Settings:
 
 
 def _with_group[T](directory: str, work: Callable[[Group], Awaitable[T]]) -> T:
-    import asyncio
-
-    from kudu_servers.node.group import Group
-
     async def connected() -> T:
         async with Group(directory, _stored_settings(directory)) as group:
             return await work(group)

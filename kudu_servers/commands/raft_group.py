@@ -1,13 +1,12 @@
 """The commands of `kudu-storage raft` that operate a running group. They only parse options and print."""
-from __future__ import annotations
-
 import dataclasses
 import functools
 import json
 import os
 import sys
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
+lazy from pathlib import Path
 
 import click
 
@@ -16,9 +15,13 @@ from kudu_storage.cli.keys import provider_options, take_provider, warn_if_defau
 from kudu_storage.cli.table import human_bytes, table_text
 from kudu_storage.cli.tls_options import take_tls, with_tls
 from kudu_storage.cli.units import FractionalSeconds
-
-if TYPE_CHECKING:
-    from consensus.client.client import ReplicaClient
+lazy import consensus
+lazy from consensus.client.background import run_blocking
+lazy from consensus.client.client import ReplicaClient
+lazy from consensus.replica.backups import restore_with
+lazy from kudu_storage.common.arguments import directory
+lazy from kudu_storage.common.arguments import directory as checked
+lazy from kudu_storage.fs.ownership import intended_owner
 
 _MEMBERS_HELP: Final = """
 
@@ -39,8 +42,6 @@ def _command(name: str, timeout_s: float) -> Callable[[Callable[..., None]], cli
     def decorate(function: Callable[..., None]) -> click.Command:
         @functools.wraps(function)
         def run(members: str, group: str, **arguments: Any) -> None:
-            import consensus
-
             listed = [_member_of(text) for text in members.split(",") if text.strip()]
             if len(dict(listed)) < len(listed):
                 raise click.UsageError("MEMBERS has the same name twice")
@@ -152,9 +153,6 @@ def check(client: ReplicaClient, timeout: float, as_json: bool) -> None:
 @provider_options("", "backup's")
 def backup(client: ReplicaClient, timeout: float, out: str, member: str | None, **keys: Any) -> None:
     """Copy the group's state into the new directory OUT, and verify it. With a key, the backup is encrypted."""
-    from consensus.client.background import run_blocking
-    from kudu_storage.common.arguments import directory
-
     if (provider := take_provider(keys)) is not None:
         warn_if_default(provider)
     found = run_blocking(client._back_up(directory(out, "OUT must be the path of a directory"), member, provider,
@@ -174,12 +172,6 @@ def restore(backup: str, directory: str, member: str, **keys: Any) -> None:
 
     DIR must be new or empty. An encrypted backup is read with the member's key, unless it is given its own.
     """
-    from pathlib import Path
-
-    from consensus.replica.backups import restore_with
-    from kudu_storage.common.arguments import directory as checked
-    from kudu_storage.fs.ownership import intended_owner
-
     provider, backup_provider = take_provider(keys), take_provider(keys, "backup_")
     found = restore_with(checked(backup, "BACKUP must be the path of a directory"),
                          checked(directory, "DIR must be the path of a directory"), member, provider, backup_provider)

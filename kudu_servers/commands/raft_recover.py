@@ -1,8 +1,7 @@
 """The command `kudu-storage raft recover`, and the reasons for which it refuses to give up the other members."""
-from __future__ import annotations
-
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, Any
+from typing import Any
+lazy from pathlib import Path
 
 import click
 
@@ -10,11 +9,16 @@ from kudu_storage.cli.flags import FlagCommand
 from kudu_storage.cli.keys import provider_options, take_provider
 from kudu_storage.cli.tls_options import take_tls, with_tls
 from kudu_storage.cli.units import FractionalSeconds
-
-if TYPE_CHECKING:
-    from consensus.client.reports import Views
-    from kudu_servers.commands.raft_survivor import Survivor
-    from kudu_storage.rpc.certificate_files import Tls
+lazy import consensus
+lazy from consensus.client.background import run_blocking
+lazy from consensus.client.reports import Views, error_text
+lazy from consensus.raft.quorum import majority_size
+lazy from kudu_servers.commands.raft_survivor import Survivor
+lazy from kudu_storage.common.arguments import directory as checked
+lazy from kudu_storage.common.hybrid_time import time_text
+lazy from kudu_storage.errors import AuthenticationRefused, NotFound
+lazy from kudu_storage.fs.ownership import check_owner_of
+lazy from kudu_storage.rpc.certificate_files import Tls
 
 
 @click.command("recover", cls=FlagCommand)
@@ -33,12 +37,6 @@ def recover(directory: str, dry_run: bool, force: bool, group: str | None, timeo
     DIR is the directory of a voter or a learner. The command refuses if the members that respond have a leader, a
     majority or a newer log.
     """
-    from pathlib import Path
-
-    from kudu_servers.commands.raft_survivor import Survivor
-    from kudu_storage.common.arguments import directory as checked
-    from kudu_storage.fs.ownership import check_owner_of
-
     tls = take_tls(options)
     survivor = Survivor(checked(directory, "DIR must be the path of a directory"), group, take_provider(options))
     click.echo("\n".join(_description(survivor)))
@@ -56,8 +54,6 @@ with_tls(recover)
 
 
 def _description(survivor: Survivor) -> Iterator[str]:
-    from kudu_storage.common.hybrid_time import time_text
-
     written = f", which was written at {time_text(survivor.last_timestamp)}" if survivor.last_timestamp else ""
     yield (f"Member {survivor.name} is a {'voter' if survivor.name in survivor.config.voters else 'learner'}, and has "
            f"the operations up to {survivor.last}{written}.")
@@ -73,10 +69,6 @@ def _description(survivor: Survivor) -> Iterator[str]:
 
 
 def _ask_others(survivor: Survivor, tls: Tls | None, timeout: float) -> Views:
-    import consensus
-    from consensus.client.background import run_blocking
-    from kudu_storage.errors import AuthenticationRefused, NotFound
-
     others = {name: address for name, address in survivor.addresses.items() if address and name != survivor.name}
     if not others:
         return {}
@@ -88,10 +80,6 @@ def _ask_others(survivor: Survivor, tls: Tls | None, timeout: float) -> Views:
 
 
 def _objections(survivor: Survivor, views: Views) -> Iterator[str]:
-    from consensus.client.reports import error_text
-    from consensus.raft.quorum import majority_size
-    from kudu_storage.errors import AuthenticationRefused, NotFound
-
     running = {view["name"]: view for view in views.values() if isinstance(view, dict) and not view["is_new"]
                and not survivor.origin.conflicts_with(view["group_id"])}
     for view in running.values():

@@ -1,6 +1,4 @@
 """Makes a stopped member the only voter of its group, after the loss of the majority. Does blocking I/O."""
-from __future__ import annotations
-
 import os
 
 from consensus.member.metadata import MetadataFile

@@ -1,11 +1,11 @@
 """The command `kudu-storage raft trail`, registered through an entry point. It only parses options and prints."""
-from __future__ import annotations
-
 import os
 
 import click
 
 from kudu_storage.cli.flags import FlagCommand
+lazy from consensus.replica.trail import BEFORE, read_trail
+lazy from kudu_storage.errors import DiskError, NotFound
 
 
 @click.command("trail", cls=FlagCommand)
@@ -17,8 +17,6 @@ def trail(folder: str, last: int | None) -> None:
     FOLDER is the directory of one consensus.RaftReplica, or a directory that contains those of several members, whose
     events are then merged by time. Times are in UTC. The replicas may be running.
     """
-    from consensus.replica.trail import read_trail
-
     lines = []
     found = find_trails(folder)
     for path in found:
@@ -31,9 +29,6 @@ def trail(folder: str, last: int | None) -> None:
 
 def find_trails(directory: str) -> list[str]:
     """Return the trail files in `directory`, or else those in its subdirectories. Raises NotFound or DiskError."""
-    from consensus.replica.trail import BEFORE
-    from kudu_storage.errors import DiskError, NotFound
-
     try:
         places = [directory, *sorted(entry.path for entry in os.scandir(directory) if entry.is_dir())]
     except FileNotFoundError:

@@ -1,8 +1,5 @@
 """`kudu-storage scrub`: one pass over the files of a log, of tablets, of a Raft replica or of a server."""
-from __future__ import annotations
-
 import sys
-from typing import TYPE_CHECKING
 
 import click
 
@@ -10,9 +7,17 @@ from kudu_storage.cli.flags import FlagCommand
 from kudu_storage.cli.keys import require_log_key
 from kudu_storage.cli.roots import find_roots, with_roots
 from kudu_storage.cli.units import Bytes
-
-if TYPE_CHECKING:
-    from kudu_storage.fs.roots import ServerRoots
+lazy from consensus.replica.scrub import snapshot_items
+lazy from consensus.replica.snapshots import snapshot_path
+lazy from kudu_storage.common.limits import MIB
+lazy from kudu_storage.common.report_text import counted
+lazy from kudu_storage.fs.files.layout import CONSENSUS_META, TABLET_META, WALS
+lazy from kudu_storage.fs.files.presence import is_dir
+lazy from kudu_storage.fs.node_directory import node_roots
+lazy from kudu_storage.fs.roots import ServerRoots
+lazy from kudu_storage.scrub.offline import OfflineScrub
+lazy from kudu_storage.wal.missing_log import is_log, no_log
+lazy from kudu_storage.wal.way_out import archives_of, is_embedded, repair_command
 
 
 @click.command(cls=FlagCommand)
@@ -25,8 +30,6 @@ def scrub(directory: str | None, fs_wal_dir: str, fs_data_dirs: str, fs_metadata
     DIR holds a log, embedded tablets, a Raft replica, a server or a node. This command changes nothing. The exit code
     is 0 only if everything was read and is intact, and 1 if a file is corrupt, missing or unreadable.
     """
-    from kudu_storage.fs.node_directory import node_roots
-
     roots = find_roots(directory, fs_wal_dir, fs_data_dirs, fs_metadata_dir)
     servers = [find_roots(str(root), "", fs_data_dirs, fs_metadata_dir) for root in node_roots(roots.wal_root)]
     sys.exit(1 if sum(_scrub(one, rate, bool(fs_data_dirs or fs_metadata_dir)) for one in servers or [roots]) else 0)
@@ -34,16 +37,6 @@ def scrub(directory: str | None, fs_wal_dir: str, fs_data_dirs: str, fs_metadata
 
 def _scrub(roots: ServerRoots, rate: int | None, has_other_roots: bool) -> int:
     """Return the number of problems."""
-    from consensus.replica.scrub import snapshot_items
-    from consensus.replica.snapshots import snapshot_path
-    from kudu_storage.common.limits import MIB
-    from kudu_storage.common.report_text import counted
-    from kudu_storage.fs.files.layout import CONSENSUS_META, TABLET_META, WALS
-    from kudu_storage.fs.files.presence import is_dir
-    from kudu_storage.scrub.offline import OfflineScrub
-    from kudu_storage.wal.missing_log import is_log, no_log
-    from kudu_storage.wal.way_out import archives_of, is_embedded, repair_command
-
     root = roots.wal_root
     if not any(is_dir(root / name) for name in (WALS, CONSENSUS_META, TABLET_META)):
         if not is_dir(root) or not is_log(root):

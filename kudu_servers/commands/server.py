@@ -1,10 +1,10 @@
 """The command that runs a server. It imports the server's modules only when they are needed."""
-from __future__ import annotations
-
 from importlib import import_module
 from typing import Any
 
 import click
+
+lazy from kudu_servers.base.flags import help_rows
 
 
 class ServerCommand(click.Command):
@@ -19,8 +19,6 @@ class ServerCommand(click.Command):
         return super().parse_args(ctx, ["--help"] if wants_help else ["--", *args])
 
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        from kudu_servers.base.flags import help_rows
-
         known = import_module(self._flags_module).FLAGS
         with formatter.section("Flags, with their defaults"):
             formatter.write_dl([("--flagfile=", "File to read more flags from, one per line."), *help_rows(known)])

@@ -1,9 +1,8 @@
 """The commands `kudu-storage local_replica copy_from_remote` and `copy_from_local`, registered as entry points."""
-from __future__ import annotations
-
 from collections.abc import Callable, Coroutine
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
+lazy import asyncio
 
 import click
 
@@ -14,9 +13,15 @@ from kudu_storage.cli.progress import StatusLine
 from kudu_storage.cli.roots import find_roots, with_root_flags
 from kudu_storage.cli.tls_options import take_tls, with_tls
 from kudu_storage.cli.units import Bytes
-
-if TYPE_CHECKING:
-    from kudu_servers.tablet_copy.client import CopyProgress, CopyReport
+lazy from consensus.transport.addresses import join_address
+lazy from kudu_servers.tablet_copy.client import CopyOptions, CopyProgress, CopyReport, copy_tablet
+lazy from kudu_servers.tablet_copy.local import copy_local_tablet, plan_copies
+lazy from kudu_servers.tablet_copy.throttler import Throttler
+lazy from kudu_storage.common.addresses import split_host_port
+lazy from kudu_storage.errors import InvalidArgument
+lazy from kudu_storage.fs.file_system import all_roots, server_instance
+lazy from kudu_storage.fs.offline import stopped_server
+lazy from kudu_storage.local_replica.copy.held_files import StoppedReplica
 
 _PORT: Final = 7050
 _MIB: Final = 1 << 20
@@ -41,11 +46,6 @@ def copy_from_remote(tablets: str, source: str, fs_wal_dir: str, fs_data_dirs: s
 
     The replica keeps the source's Raft configuration: use `cmeta rewrite_raft_config` to change it.
     """
-    from consensus.transport.addresses import join_address
-    from kudu_servers.tablet_copy.client import CopyOptions, copy_tablet
-    from kudu_servers.tablet_copy.throttler import Throttler
-    from kudu_storage.common.addresses import split_host_port
-
     wanted = [tablet for tablet in tablets.split(",") if tablet]
     if not wanted:
         raise click.UsageError("at least one tablet id is required")
@@ -84,12 +84,6 @@ def copy_from_local(tablets: str, src_fs_wal_dir: str, src_fs_data_dirs: str, sr
     The destination must be formatted. The replicas keep their Raft configurations, and the source does not change. If
     the command is interrupted, run it again to resume.
     """
-    from kudu_servers.tablet_copy.local import copy_local_tablet, plan_copies
-    from kudu_storage.errors import InvalidArgument
-    from kudu_storage.fs.file_system import all_roots, server_instance
-    from kudu_storage.fs.offline import stopped_server
-    from kudu_storage.local_replica.copy.held_files import StoppedReplica
-
     patterns = [pattern for pattern in tablets.split(",") if pattern]
     if not patterns:
         raise InvalidArgument("no tablet identifiers provided")
@@ -107,8 +101,6 @@ def copy_from_local(tablets: str, src_fs_wal_dir: str, src_fs_data_dirs: str, sr
 
 def _run(tablet: str, quiet: bool, copy: Callable[..., Coroutine[Any, Any, CopyReport]]) -> None:
     """Run one copy, show its progress, and print its result."""
-    import asyncio
-
     line = StatusLine(quiet=quiet)
 
     def print_progress(progress: CopyProgress) -> None:

@@ -1,6 +1,4 @@
 """`kudu-storage tserver run`: plugged into the command by entry point. Its flags are read as gflags reads them."""
-from __future__ import annotations
-
 import click
 
 from kudu_servers.commands.server import ServerCommand

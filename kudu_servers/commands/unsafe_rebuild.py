@@ -1,8 +1,9 @@
 """The command `kudu-storage master unsafe_rebuild`, registered through an entry point."""
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
+lazy import asyncio
+lazy from collections import Counter
+lazy from uuid import uuid4
 
 import click
 
@@ -13,12 +14,16 @@ from kudu_storage.cli.output import ByteExactOutput
 from kudu_storage.cli.roots import find_roots, with_root_flags
 from kudu_storage.cli.table import table_text
 from kudu_storage.cli.unsafe import announce, with_dry_run
-
-if TYPE_CHECKING:
-    from kudu_servers.master.rules.rebuilding import Rebuilt, Reported
-    from kudu_storage.client.cluster.addresses import Address
-    from kudu_storage.client.cluster.cluster import Cluster
-    from kudu_storage.protos import pb
+lazy from kudu_servers.master import offline_catalog
+lazy from kudu_servers.master.rules.rebuilding import Rebuilt, Reported, rebuild
+lazy from kudu_storage.admin.health import members_of
+lazy from kudu_storage.admin.remote_replicas import RemoteReplicas, lacks_metadata
+lazy from kudu_storage.admin.single_server import is_unauthorized
+lazy from kudu_storage.client.cluster import statuses
+lazy from kudu_storage.client.cluster.addresses import Address
+lazy from kudu_storage.client.cluster.cluster import Cluster
+lazy from kudu_storage.errors import ClusterError, KuduNotAuthorized
+lazy from kudu_storage.protos import pb
 
 _OK = "OK"
 
@@ -27,7 +32,7 @@ class _Gathered(NamedTuple):
     """Each listed server's status, all replicas, and the addresses of the servers that exist and were not heard."""
 
     outcomes: dict[str, str]
-    replicas: list[Reported]
+    replicas: "list[Reported]"
     absent: list[str]
     unreadable: dict[str, str]      # a server's address for each tablet of which a superblock cannot be read
 
@@ -57,12 +62,6 @@ def unsafe_rebuild(servers: tuple[Address, ...], connection: Connection, fs_wal_
     Use it only if every master's directories are lost for good. Tables lose their owners, comments and extra
     configuration, and the cluster its ID and keys. Restart the tablet servers and clients afterwards.
     """
-    from uuid import uuid4
-
-    from kudu_servers.master import offline_catalog
-    from kudu_servers.master.rules.rebuilding import rebuild
-    from kudu_storage.client.cluster import statuses
-
     roots = find_roots(None, fs_wal_dir, fs_data_dirs, fs_metadata_dir, to_write=True)
     names, unwanted, merged = ({part.strip() for part in text.split(",") if part.strip()}
                                for text in (tables, leave_out, merge_tables))
@@ -96,15 +95,6 @@ def unsafe_rebuild(servers: tuple[Address, ...], connection: Connection, fs_wal_
 
 async def _gather(cluster: Cluster, servers: Sequence[Address], timeout_s: float) -> _Gathered:
     """Raises ClusterError if a server denies access."""
-    import asyncio
-
-    from kudu_servers.master.rules.rebuilding import Reported
-    from kudu_storage.admin.health import members_of
-    from kudu_storage.admin.remote_replicas import RemoteReplicas, lacks_metadata
-    from kudu_storage.admin.single_server import is_unauthorized
-    from kudu_storage.client.cluster.addresses import Address
-    from kudu_storage.errors import ClusterError, KuduNotAuthorized
-
     outcomes = {str(server): _OK for server in servers}
     listed: list[tuple[str, pb.ListTabletsResponsePB.StatusAndSchemaPB, Collection[str]]] = []
     tablets_on: dict[str, set[str]] = {}        # by UUID, with tombstones and with replicas that have no schema
@@ -143,8 +133,6 @@ async def _gather(cluster: Cluster, servers: Sequence[Address], timeout_s: float
 
 def _check(rebuilt: Rebuilt, names: set[str], absent: Sequence[str], *, allows_shortfalls: bool) -> None:
     """Raise ClusterError if the catalog could give a table the wrong rows, or too few."""
-    from kudu_storage.client.cluster import statuses
-
     if dropped := names - {table.name.decode() for table in rebuilt.tables.values()}:
         raise statuses.cluster_error(statuses.NOT_FOUND, f"all tablets of table {', '.join(sorted(dropped))} were "
                                      "dropped or are left out")
@@ -163,8 +151,6 @@ def _check(rebuilt: Rebuilt, names: set[str], absent: Sequence[str], *, allows_s
 
 
 def _losses(absent: Sequence[str], rebuilt: Rebuilt, *, is_new: bool) -> Iterator[str]:
-    from collections import Counter
-
     counts = Counter(tablet.table_id for tablet in rebuilt.tablets.values())
     for table_id, table in sorted(rebuilt.tables.items(), key=lambda item: item[1].name):
         yield (f"Rebuilding table {table.name.decode()!r} with {counts[table_id]} tablet(s) and replication factor "

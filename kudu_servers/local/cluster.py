@@ -2,8 +2,6 @@
 
 The client is imported where it is used, so that it loads while the supervisor loads the servers.
 """
-from __future__ import annotations
-
 import os
 import signal
 import tempfile
@@ -13,7 +11,8 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping
 from contextlib import ExitStack
 from importlib import import_module
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, Self
+from typing import Any, Final, Self
+lazy import inspect
 
 from kudu_servers.base.flags import text_of
 from kudu_servers.local.engines import GivenFlags, arguments_of, find_engine
@@ -22,11 +21,9 @@ from kudu_servers.local.supervisor.handle import Supervisor
 from kudu_storage.common.majority import is_majority
 from kudu_storage.errors import InvalidArgument, ServerFailed, Timeout, WrongType
 from kudu_storage.process import own_process
-
-if TYPE_CHECKING:
-    from kudu_servers.local.probes import Probe
-    from kudu_storage.client.client import Client
-    from kudu_storage.client.open_table import OpenTable
+lazy from kudu_servers.local.probes import CATALOG_TABLET, Probe, until
+lazy from kudu_storage.client.client import Client
+lazy from kudu_storage.client.open_table import OpenTable
 
 _STOP_S: Final = 20.0       # from SIGTERM to SIGKILL
 _LOG_TAIL_BYTES: Final = 2000
@@ -119,8 +116,6 @@ class LocalCluster:
 
     def connect(self, **options: Any) -> Client:
         """Return a new client of this cluster. `options` are those of `kudu_storage.client.Client`."""
-        from kudu_storage.client.client import Client
-
         self._running()
         return Client([master.address for master in self.masters], **(self._client_options | options))
 
@@ -246,8 +241,6 @@ class LocalCluster:
             Timeout: No leader was elected in time.
             KuduNotFound: The table does not exist.
         """
-        from kudu_servers.local.probes import CATALOG_TABLET
-
         tablet_id, servers = CATALOG_TABLET, self.masters
         if table is not None:
             name, table_id = (table, None) if isinstance(table, str) else (table.name, table.id)
@@ -330,8 +323,6 @@ class LocalCluster:
                 await probe.opened(server)
 
     def _until[Result](self, question: Callable[[Probe], Awaitable[Result]]) -> Result:
-        from kudu_servers.local.probes import Probe, until
-
         def check() -> None:
             if crashes := self.crashed():
                 raise crashes[0]
@@ -363,10 +354,6 @@ class LocalCluster:
 def _checked(client_options: Mapping[str, Any]) -> dict[str, Any]:
     """Raises WrongType for a name that is no argument of the client."""
     if client_options:
-        import inspect
-
-        from kudu_storage.client.client import Client
-
         known = list(inspect.signature(Client).parameters)[1:]
         if unknown := [str(name) for name in client_options if name not in known]:
             raise WrongType(f"client_options: a client has no option {', '.join(unknown)}", advice=", ".join(known))

@@ -3,13 +3,11 @@
 A message is one line of JSON, or a 32-bit big-endian length and that many bytes of protobuf. Each request has one
 response. The end of the input ends the cluster.
 """
-from __future__ import annotations
-
 import contextlib
 import json
 import os
 from collections.abc import Iterable, Iterator
-from typing import IO, TYPE_CHECKING, Any, Final
+from typing import IO, Any, Final
 
 from google.protobuf import json_format
 
@@ -24,9 +22,7 @@ from kudu_servers.local.supervisor import HOST
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import ClusterError, InvalidArgument, KuduStorageError, NotFound, Unsupported
 from kudu_storage.protos import enum_name, pb
-
-if TYPE_CHECKING:
-    from kudu_servers.local.issuer import Issuer
+lazy from kudu_servers.local.issuer import Issuer
 
 MESSAGE_BYTES_MAX: Final = 1 * MIB
 # Our master does not start with JWTs enabled if one of these flags is "disabled".

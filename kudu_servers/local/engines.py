@@ -1,6 +1,4 @@
 """How a local server is started: as one of ours, or as a program of Apache Kudu. Both take the same flags."""
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import Iterable, Mapping, Sequence

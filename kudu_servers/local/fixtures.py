@@ -1,21 +1,18 @@
 """The implementation of pytest_kudu_storage's fixtures. Imported when a test first requests one."""
-from __future__ import annotations
-
 import contextlib
 import itertools
 import re
 import warnings
 from collections.abc import Callable, Generator, Iterator, Mapping
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import pytest
 
 from kudu_servers.local.cluster import LocalCluster
 from kudu_servers.local.layout import LocalServer
 from kudu_storage.errors import KuduBadStatus, NotFound, ServerFailed
-
-if TYPE_CHECKING:
-    from kudu_storage.client import Schema, Table
+lazy from kudu_servers.local.tables import create_table
+lazy from kudu_storage.client import Schema, Table
 
 _LOG_BYTES_SHOWN: Final = 8000      # of each server
 _table_numbers = itertools.count(1)
@@ -132,8 +129,6 @@ def _warn_of(crashes: list[ServerFailed]) -> None:
 def table_maker(cluster: LocalCluster, test_name: str) -> Iterator[Callable[..., Table]]:
     """Yields a function like tables.create_table, and then drops the tables, whatever their names are by then, and
     the tables that have taken their names."""
-    from kudu_servers.local.tables import create_table
-
     made: list[Table] = []
     stem = re.sub(r"\W+", "_", test_name, flags=re.ASCII)[:100]
 

@@ -1,6 +1,4 @@
 """JSON Web Tokens for a test cluster. Needs the extra `security`."""
-from __future__ import annotations
-
 import json
 import os
 import tempfile

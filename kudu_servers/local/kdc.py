@@ -3,8 +3,6 @@
 The programs are those of MIT Kerberos (Debian: krb5-kdc, krb5-admin-server and krb5-user; conda-forge: krb5). They are
 looked for in the installation that KRB5_DIR names, on the PATH, and in /usr/sbin.
 """
-from __future__ import annotations
-
 import os
 import re
 import shutil

@@ -1,6 +1,4 @@
 """The principals and server flags of a test cluster with Kerberos, as Kudu's test harnesses expect them."""
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator, Mapping
 from contextlib import closing, contextmanager

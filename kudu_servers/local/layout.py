@@ -6,8 +6,6 @@
 A port is reserved by a socket that is bound and does not listen. A server can still take the port, but the kernel gives
 it to no program that asks for a free one. So all servers start at once, and a killed one finds its port again.
 """
-from __future__ import annotations
-
 import json
 import socket
 from contextlib import ExitStack
@@ -18,6 +16,7 @@ from typing import Final
 from kudu_servers.local.supervisor import HOST
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.fs.files.presence import exists, is_dir
+lazy from kudu_storage.fs.files.replacement import replace_file
 
 MASTERS_MAX, TSERVERS_MAX, PORT_MAX = 7, 100, 65535
 PORTS_FILE: Final = "cluster.json"
@@ -148,8 +147,6 @@ def plan_servers(directory: Path, names: list[str], base_port: int, held: ExitSt
               else "another --rpc-base-port; 0 picks free ports")
     ports = {name: reserve_port(name, port, held, advice) for name, port in (wanted | kept).items()}
     if ports != kept:
-        from kudu_storage.fs.files.replacement import replace_file
-
         directory.mkdir(parents=True, exist_ok=True)
         replace_file(str(directory / PORTS_FILE), json.dumps({"ports": ports}, indent=2).encode(), verbatim=True)
     return [LocalServer(name, directory / name, port, reserve_port(name, 0, held) if relayed else port,

@@ -1,6 +1,4 @@
 """The readiness and leader checks of a local cluster. Each makes one attempt, and raises `Pending` to be retried."""
-from __future__ import annotations
-
 import asyncio
 import inspect
 from collections import Counter

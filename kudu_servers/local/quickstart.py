@@ -1,6 +1,4 @@
 """The quick start: a replicated table loses its leader but no row. Each step verifies what it reports."""
-from __future__ import annotations
-
 from collections.abc import Generator, Sequence
 from typing import Final
 

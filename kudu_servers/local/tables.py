@@ -1,6 +1,4 @@
 """Tables from a short description, for tests and the quick start: `{"id": "int64 key", "price": "decimal(9, 2)"}`."""
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from kudu_storage.client import Client, Partitioning, Schema, Table

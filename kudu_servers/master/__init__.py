@@ -12,19 +12,6 @@
     leader/           the state and tasks that only the leader has, for one term
     rules/            the flags, and all decisions as pure functions
 """
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Any
-
-if TYPE_CHECKING:
-    from kudu_servers.master.server import Master
+lazy from kudu_servers.master.server import Master
 
 __all__ = ["Master"]
-
-
-def __getattr__(name: str) -> Any:
-    """The server is imported when it is asked for, so that the command's help does not wait for it."""
-    if name != "Master":
-        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    from kudu_servers.master.server import Master
-    return Master

@@ -7,8 +7,6 @@
  A4  A master that cannot load its policy does not start. One that cannot reload it keeps the last good one.
 Runs on the event loop; an executor reads the file.
 """
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from functools import partial
 from typing import Any, Final

@@ -2,8 +2,6 @@
 
 The RPC is described in kudu_storage/protos/kudu_storage/cluster_ca.proto.
 """
-from __future__ import annotations
-
 import time
 from typing import Final
 

@@ -11,8 +11,6 @@
      would otherwise deny the tables and ranges that its successor has created.
 Runs on the event loop; an executor does the file I/O.
 """
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -8,8 +8,6 @@
      an empty master at its address takes that place, and one that still has its files can tell that they are outdated.
 May not touch: files. Runs on the event loop.
 """
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import logging
@@ -58,7 +56,7 @@ class MasterDescription(NamedTuple):
     address: str
     uuid: bytes
     instance_seqno: int
-    config: pb.RaftConfigPB | None
+    config: "pb.RaftConfigPB | None"
     term: int
     leads: bool
     is_empty: bool

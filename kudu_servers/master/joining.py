@@ -14,8 +14,6 @@
      no second cluster. A master without a catalog asks only for the place at its own address, and otherwise waits.
 May not touch: files. Runs on the event loop.
 """
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable, Collection

@@ -7,8 +7,6 @@
  O3  An existing catalog is changed by one operation, which is atomic.
  O4  A table that keeps its ID keeps the entries of its dropped tablets, which an absent server may still have.
 """
-from __future__ import annotations
-
 import asyncio
 import os
 import tempfile

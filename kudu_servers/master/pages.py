@@ -1,6 +1,4 @@
 """A master's web pages and metrics: those of every server, its tables, and the cluster's servers (views/)."""
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Final

@@ -8,8 +8,6 @@ survivor does not know may also have been added to its own group while it was do
      a witness is a member of the local configuration, or has the same cluster id.
 May not touch: files. Runs on the event loop.
 """
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -3,8 +3,6 @@
 The RPCs are described in kudu_storage/protos/kudu_storage/privileges.proto.
 May not touch: files. Runs on the event loop.
 """
-from __future__ import annotations
-
 from typing import Final
 
 from consensus.transport.codes import AppStatus

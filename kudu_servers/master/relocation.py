@@ -7,8 +7,6 @@
      at the seeds and at the addresses that they announce, and calls them there until the configuration has those.
 May not touch: files. Runs on the event loop.
 """
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

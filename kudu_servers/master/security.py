@@ -10,13 +10,11 @@
      server.
 Runs on the event loop; an executor generates and loads private keys.
 """
-from __future__ import annotations
-
 import logging
 import ssl
 import time
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from consensus.transport.codes import AppStatus
 from kudu_servers.base.flags import Flags
@@ -32,10 +30,9 @@ from kudu_storage.errors import AuthenticationRefused, BadFormat, Unsupported
 from kudu_storage.protos import pb
 from kudu_storage.rpc.core.codes import RpcCode
 from kudu_storage.rpc.services import CallRefused, Peer, Request
-
-if TYPE_CHECKING:
-    from kudu_servers.security.ca_entry import CaEntry
-    from kudu_servers.security.tokens import SigningKey
+lazy from kudu_servers.security.ca_entry import CaEntry
+lazy from kudu_servers.security.certificates import CertificateAuthority
+lazy from kudu_servers.security.tokens import Rotation, SigningKey
 
 _CA_ID: Final = b"root-ca-info"
 _PASSWORD_FLAGS: Final = ("ipki_private_key_password_cmd", "tsk_private_key_password_cmd")
@@ -80,7 +77,6 @@ class ClusterKeys:
             await in_thread(keyring.make_keys)
         if keyring.tokens is None:
             return
-        from kudu_servers.security.tokens import Rotation
         authn_s, authz_s, rotation_s = (self._flags[name] for name in _TOKEN_FLAGS)
         self._rotation = Rotation(rotation_s, max(authn_s, authz_s))
         await self._load(catalog)
@@ -113,8 +109,6 @@ class ClusterKeys:
         await self._changed.until(lambda: self._is_asked, seconds)
 
     async def _read(self, catalog: SysCatalog) -> None:
-        from kudu_servers.security.ca_entry import CaEntry
-        from kudu_servers.security.tokens import SigningKey
         authority, keys = self._authority, {}
         stored = (await catalog.read(Entry.CERT_AUTHORITY)).get(_CA_ID)
         if stored is not None and (authority is None or authority.stored != stored.SerializeToString()):
@@ -146,8 +140,6 @@ class ClusterKeys:
 
         Expired keys are deleted only when a new one is added, so that no key number is reused.
         """
-        from kudu_servers.security.certificates import CertificateAuthority
-        from kudu_servers.security.tokens import SigningKey
         flags, now, expiries = self._flags, int(time.time()), self._expiries
         changes: list[Change] = []
         if self._authority is None:

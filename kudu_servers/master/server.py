@@ -5,8 +5,6 @@
 
 It listens before it has a catalog, since new masters must contact each other to create one. Runs on the event loop.
 """
-from __future__ import annotations
-
 import asyncio
 import logging
 from typing import Any
@@ -31,6 +29,7 @@ from kudu_storage.errors import KuduStorageError, Timeout
 from kudu_storage.fs import Disk
 from kudu_storage.fs.erasure import erase_command, is_erasable
 from kudu_storage.fs.roots import ServerRoots
+lazy from kudu_servers.master.pages import MasterPages
 
 _log = logging.getLogger(__name__)
 
@@ -121,8 +120,6 @@ class Master(Server):
         base.web.serve(self.pages)
 
     def _make_pages(self) -> Any:
-        from kudu_servers.master.pages import MasterPages
-
         return MasterPages(self.catalog_manager, self._history).app(self.why_not_ready)
 
     async def _run(self, has_new_uuid: bool) -> None:

@@ -4,8 +4,6 @@ If there is no leader yet, a table is not done, or a tablet is replacing a kille
 and responds as soon as that changes, which is sooner than the client would retry.
 May not touch: files. Runs on the event loop.
 """
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -1,6 +1,4 @@
 """Asks the other masters about their catalogs, for a master that joins them or has moved. Runs on the event loop."""
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable
 from typing import NamedTuple

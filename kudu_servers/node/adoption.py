@@ -8,8 +8,6 @@ A3  A marker is durable before the first file moves, and is removed once the cat
 A4  The instance file moves last. Releases that do not know the marker then find a root that has lost its directories,
     or a directory that is not empty, and create no table in either.
 """
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from typing import Final

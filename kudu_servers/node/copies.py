@@ -3,8 +3,6 @@
 Its master would find that rival only later, and its tablet server would then mark its files as a copy for good. A rival
 that does not respond is not found here, but gets none of this node's writes either (node/servers.S4).
 """
-from __future__ import annotations
-
 import asyncio
 import os
 from typing import Final

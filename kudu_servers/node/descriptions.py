@@ -1,6 +1,4 @@
 """What a node says about itself, and the RPC that asks for it. Runs on an event loop."""
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Callable, Iterable, Mapping

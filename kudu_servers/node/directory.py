@@ -4,8 +4,6 @@
  D2  `node run` also holds the dedicated byte. While it does, other processes give up the serving byte.
  D3  Both files only repeat a program's arguments and the masters' Raft configuration. A corrupt one counts as missing.
 """
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import json

@@ -5,8 +5,6 @@
  G2  A node is removed only if the others can go on without it.
 Runs on the caller's event loop, in any process that can read the node's directory.
 """
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

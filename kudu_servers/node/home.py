@@ -5,8 +5,6 @@
  H2  gunicorn's master process starts nothing. Its workers join once they have their user and their kind of threads.
  H3  A process under gevent never serves, because the servers need the operating system's threads.
 """
-from __future__ import annotations
-
 import contextlib
 import inspect
 import os

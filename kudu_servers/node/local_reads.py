@@ -7,12 +7,10 @@
  L4  A range of keys is read only as in L1, and only if the known partitions cover it: another client of this process
      may have added one and written to it. Otherwise it is read as in L3.
 """
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from kudu_storage._native.rows.wanted_keys import RowLookup, WantedKeys
 from kudu_storage._native.scans.point_reader import PointReader
@@ -32,13 +30,11 @@ from kudu_storage.table.keyed_columns import with_key
 from kudu_storage.table.partition_pruner import Pruner
 from kudu_storage.table.result import Row
 from kudu_storage.tablet.scans.range_reads import Blocks, merge_ranges, read_range, read_short_range
-
-if TYPE_CHECKING:
-    from kudu_servers.tablet_manager.manager import TabletManager
-    from kudu_servers.tablet_replica.replicated import ReplicatedTablet
-    from kudu_storage._native.rows.layout import RowLayout
-    from kudu_storage.client.base_client import BaseClient
-    from kudu_storage.client.cluster.cluster import Cluster
+lazy from kudu_servers.tablet_manager.manager import TabletManager
+lazy from kudu_servers.tablet_replica.replicated import ReplicatedTablet
+lazy from kudu_storage._native.rows.layout import RowLayout
+lazy from kudu_storage.client.base_client import BaseClient
+lazy from kudu_storage.client.cluster.cluster import Cluster
 
 MISS: Final[Any] = object()
 _SCAN: Final = Method(TABLET_SERVER, "Scan")

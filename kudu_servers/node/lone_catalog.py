@@ -2,8 +2,6 @@
 
 A table keeps its ID, its schema and its extra configuration. Only a master had its owner, comment and range policy.
 """
-from __future__ import annotations
-
 import os
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path

@@ -1,6 +1,4 @@
 """Node: replicated tables inside the user's program."""
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import math

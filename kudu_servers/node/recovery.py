@@ -5,8 +5,6 @@
  V2  The lost nodes stay members (master/group.G3), and refill themselves when they come back.
 Runs on the caller's event loop.
 """
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator
 from typing import Final

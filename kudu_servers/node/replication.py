@@ -7,8 +7,6 @@
  F4  New tablets do not wait for a node that is down. They start on a majority of the voters, and then F1 applies.
 May not touch: files. Runs on the servers' event loop.
 """
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from functools import partial

@@ -9,8 +9,6 @@
      It may be a copy, whose original would take the writes and give the status.
 Runs on the servers' event loop; an executor does the file I/O.
 """
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -1,6 +1,4 @@
 """The arguments of a node, and the flags of its two servers that follow from them. Pure."""
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterable, Mapping

@@ -1,6 +1,4 @@
 """What the descriptions of the nodes say about their group. Pure."""
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from functools import cached_property

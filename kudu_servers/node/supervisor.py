@@ -1,6 +1,4 @@
 """The thread with which a process competes for a node's directory, and runs its servers while it has it."""
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

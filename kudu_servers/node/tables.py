@@ -1,6 +1,4 @@
 """A node's clients, and their tables, whose local lookups read the node's own replicas."""
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from dataclasses import replace
 from functools import cached_property

@@ -2,8 +2,6 @@
 
 May wait for the log's locks and files. Raises LogClosed for a replica that has stopped meanwhile.
 """
-from __future__ import annotations
-
 import re
 import time
 from collections.abc import Sequence

@@ -2,8 +2,6 @@
 
 Each page serves one request at a time, so a page that hangs on a disk takes only one thread and the others still work.
 """
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial

@@ -1,6 +1,4 @@
 """The memory page: the parts of a server's resident memory, its block cache, and each replica's share."""
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Sequence
 from operator import itemgetter

@@ -3,8 +3,6 @@
 Nothing is registered or counted here: values are read from the server when they are asked for. So several servers can
 share a process, and a tablet's series end with the tablet.
 """
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 from itertools import accumulate, islice

@@ -1,6 +1,4 @@
 """The pages and metrics of any server's process: its identity, RPCs, maintenance, flags and threads."""
-from __future__ import annotations
-
 import sys
 import threading
 import time

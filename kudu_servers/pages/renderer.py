@@ -3,8 +3,6 @@
 A value's name determines its format: `_bytes` is a size, `_seconds` a duration, `_at` a time; `tablet_id`,
 `table_id` and `url` are links. No value is ever treated as markup. Links are relative, so any prefix works.
 """
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Collection, Iterable, Iterator

@@ -2,8 +2,6 @@
 
 Histograms are summed by table unless a request says `stages=tablet`: those of one tablet are 120 series.
 """
-from __future__ import annotations
-
 import contextlib
 import threading
 from collections import defaultdict

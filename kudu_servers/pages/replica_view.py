@@ -1,6 +1,4 @@
 """A replica as the server's loop saw it at one moment: what pages and metrics of replicas are made from."""
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 from typing import Any
 

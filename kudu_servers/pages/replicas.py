@@ -1,6 +1,4 @@
 """The pages of a server's replicas: all of them, one of them, its consensus state, its log, and their memory."""
-from __future__ import annotations
-
 import contextlib
 from collections import Counter
 from collections.abc import Callable, Sequence

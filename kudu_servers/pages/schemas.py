@@ -1,6 +1,4 @@
 """Columns, partitions and keys for pages. As in Kudu, defaults and keys are row data; partitions' bounds are not."""
-from __future__ import annotations
-
 from functools import partial
 from typing import Any
 

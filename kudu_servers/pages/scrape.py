@@ -1,6 +1,4 @@
 """The response to a request for metrics: our own (metrics.py) and those under Kudu's names, filtered and rendered."""
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from typing import Final
 

@@ -1,6 +1,4 @@
 """Kudu's `server` entity: the process, RPCs, the block cache, disks, and replicas by state."""
-from __future__ import annotations
-
 import contextlib
 import os
 import resource

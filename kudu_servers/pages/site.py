@@ -8,8 +8,6 @@ P4  A page returns values, not markup: named sections, each a dict or a list of 
 P5  Garbage collection is deferred while a page is built. A page's objects would otherwise reach the oldest generation,
     and every dozen pages would trigger a full collection, which stops the loop while it visits all tablets.
 """
-from __future__ import annotations
-
 import asyncio
 import gc
 import threading

@@ -1,6 +1,4 @@
 """Kudu's `tablet` entities: one for each replica of a server."""
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator, Mapping
 from typing import Any, NamedTuple

@@ -8,8 +8,6 @@ E3  A new CA is cross-signed by the previous one. Peers that know only an earlie
     and servers can switch in any order.
 E4  Each CA has a name of its own, because Kudu's certificates identify their issuer by nothing else.
 """
-from __future__ import annotations
-
 import secrets
 from typing import Final
 

@@ -1,6 +1,4 @@
 """The state of the cluster's CA, as a field of a heartbeat and of its response. Pure."""
-from __future__ import annotations
-
 from typing import Final
 
 from google.protobuf.message import DecodeError

@@ -3,8 +3,6 @@
 C1  The CA signs a request only for the user and the principal as which its sender has authenticated.
 C2  Only the key and the host names are copied from a request, so no server can ask to be a CA.
 """
-from __future__ import annotations
-
 import datetime
 from collections.abc import Sequence
 from typing import Any, Final

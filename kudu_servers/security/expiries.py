@@ -2,8 +2,6 @@
 
 These are the certificates in use, which differ from the files after a failed reload. Any thread may add one.
 """
-from __future__ import annotations
-
 import logging
 import time
 from collections.abc import Sequence

@@ -7,8 +7,6 @@ K2  Other servers may wait until a peer needs keys. Until then `cryptography` is
 K3  Under mutual TLS the certificate comes from use_member_certificate(). Keys serve only authorization tokens.
 Used from the loop's thread, except for the methods that block.
 """
-from __future__ import annotations
-
 import importlib.util
 import logging
 import socket
@@ -16,7 +14,7 @@ import threading
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from kudu_servers.security.ca_wire import cluster_ca_of, put_cluster_ca
 from kudu_servers.security.expiries import CLUSTER_CA, Expiries
@@ -29,11 +27,10 @@ from kudu_storage.rpc.certificate_files import MEMBER
 from kudu_storage.rpc.negotiation import Credentials, EncryptionPolicy, Identity, Keytab, ServerTerms
 from kudu_storage.rpc.negotiation.certificates import issuers_of
 from kudu_storage.rpc.options import ConnectionOptions, this_user
-
-if TYPE_CHECKING:
-    from kudu_servers.security.own_certificate import OwnCertificate
-    from kudu_servers.security.tokens import TokenVerifier
-    from kudu_servers.security.web_tokens import JwtVerifier
+lazy from kudu_servers.security.certificates import identity_in
+lazy from kudu_servers.security.own_certificate import OwnCertificate
+lazy from kudu_servers.security.tokens import TokenVerifier
+lazy from kudu_servers.security.web_tokens import JwtVerifier
 
 NO_KEYS_WANTED: Final = (1 << 63) - 1       # as a heartbeat's latest_tsk_seq_num
 INSTALL: Final = "pip install 'kudu-storage[security]'"
@@ -113,8 +110,6 @@ class Keyring:
         with self._making:
             if self.tokens is not None:
                 return
-            from kudu_servers.security.certificates import identity_in
-            from kudu_servers.security.tokens import TokenVerifier
             if not self.is_mutual:
                 self.terms.check_certificate = identity_in
                 if self._speaks_tls and self.certificate is None:
@@ -123,7 +118,6 @@ class Keyring:
 
     def load_certificate(self) -> OwnCertificate:
         """Read the operator's files, or else generate a key. Blocks. Raises InvalidArgument or BadFormat."""
-        from kudu_servers.security.own_certificate import OwnCertificate
         return OwnCertificate(self.options, self.identity, is_reload=self.certificate is not None)
 
     def use_certificate(self, certificate: OwnCertificate) -> None:
@@ -149,7 +143,6 @@ class Keyring:
 
     def load_jwks(self) -> JwtVerifier:
         """Read the keys that verify JWTs. Blocks. Raises InvalidArgument."""
-        from kudu_servers.security.web_tokens import JwtVerifier
         return JwtVerifier(self.options)
 
     def use_jwks(self, verifier: JwtVerifier) -> None:

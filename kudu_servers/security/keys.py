@@ -1,6 +1,4 @@
 """RSA keys in the forms that Kudu stores and sends. Making or loading a private one takes tenths of a second."""
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final

@@ -5,8 +5,6 @@ N1  A member's certificate stands for the service user. Any other one stands for
 N2  Nothing else authenticates: the server accepts no token, and a master issues none.
 It needs no package but the standard library.
 """
-from __future__ import annotations
-
 import ssl
 
 from kudu_servers.security.options import SecurityOptions

@@ -1,6 +1,4 @@
 """How a server is secured. Fields are named as Kudu's flags. Pure."""
-from __future__ import annotations
-
 import ssl
 from dataclasses import dataclass, field
 from typing import Final

@@ -5,8 +5,6 @@ O2  Only certificates of the masters' CA identify a user. An operator's CA may s
 O3  A new signed certificate is requested when half of the current one's lifetime has passed, or the CA has changed.
 O4  An expired certificate is not presented: peers would reject it, even the master that could sign a new one.
 """
-from __future__ import annotations
-
 import math
 import socket
 import ssl

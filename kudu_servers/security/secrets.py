@@ -1,6 +1,4 @@
 """Reads keys and passwords from the files and commands that flags name. All functions block."""
-from __future__ import annotations
-
 import codecs
 import os
 import shlex

@@ -7,8 +7,6 @@ K1  A key is published one rotation before it signs, so that all servers know it
 K2  A key outlives each token that it signs.
 K3  The contents of a token are parsed only after its signature has been verified.
 """
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass

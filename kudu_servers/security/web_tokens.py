@@ -3,8 +3,6 @@
 J1  The key determines the algorithm, never the token.
 J2  The key set is reloaded only on a schedule, so that forged tokens cannot make a server flood the issuer.
 """
-from __future__ import annotations
-
 import http.client
 import logging
 import threading

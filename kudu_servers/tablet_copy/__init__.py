@@ -12,31 +12,10 @@
 kudu_storage.rpc owns the sockets, and kudu_storage.local_replica.copy the files. Public names are imported on first
 use, because the command's help needs none of them.
 """
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Any
-
-if TYPE_CHECKING:
-    from kudu_servers.tablet_copy.client import CopyOptions, CopyProgress, CopyReport, copy_tablet
-    from kudu_servers.tablet_copy.copier import FolderCopier
-    from kudu_servers.tablet_copy.service import SourceOptions, TabletCopyService
-    from kudu_servers.tablet_copy.throttler import Throttler
+lazy from kudu_servers.tablet_copy.client import CopyOptions, CopyProgress, CopyReport, copy_tablet
+lazy from kudu_servers.tablet_copy.copier import FolderCopier
+lazy from kudu_servers.tablet_copy.service import SourceOptions, TabletCopyService
+lazy from kudu_servers.tablet_copy.throttler import Throttler
 
 __all__ = ["CopyOptions", "CopyProgress", "CopyReport", "FolderCopier", "SourceOptions", "TabletCopyService",
            "Throttler", "copy_tablet"]
-
-_MODULES = {"FolderCopier": "copier", "SourceOptions": "service", "TabletCopyService": "service",
-            "Throttler": "throttler"}     # others: client
-
-
-def __getattr__(name: str) -> Any:
-    if name not in __all__:
-        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    import importlib
-
-    return getattr(importlib.import_module(f"{__name__}.{_MODULES.get(name, 'client')}"), name)
-
-
-def __dir__() -> list[str]:
-    """List the public names, whether or not they are imported yet."""
-    return list(__all__)

@@ -10,8 +10,6 @@ K3  At most `files_at_once` chunks are in memory.
 K4  The log is copied first, so a source that releases segments one by one need not keep them while blocks are copied.
 The event loop's thread touches no file. Each copy has a thread for that.
 """
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Iterator

@@ -5,8 +5,6 @@
 
 Tablets may share directories, also with those that this process has open. Runs on one loop's thread.
 """
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable

@@ -2,8 +2,6 @@
 
 It is the client of client.py with another source, so it is as crash-safe, and resumes in the same way.
 """
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import NamedTuple

@@ -2,8 +2,6 @@
 
 All methods may block on the disk, so they are called in an executor.
 """
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Protocol
 

@@ -5,8 +5,6 @@ C1  After a transient failure (a lost connection, a timeout or a busy server) an
 C2  All other errors are raised at once: rejections by the source, invalid responses, and a server that requires TLS.
 May not touch: files. Runs on one loop's thread.
 """
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -67,10 +65,10 @@ class Begun(NamedTuple):
 
     session_id: bytes
     source_uuid: str
-    superblock: pb.TabletSuperBlockPB | None
+    superblock: "pb.TabletSuperBlockPB | None"
     sequences: tuple[int, ...]
     term: int
-    config: pb.RaftConfigPB
+    config: "pb.RaftConfigPB"
     has_write_results: bool = False
 
 

@@ -12,8 +12,6 @@ S3  Peers can tie up at most `reads_max` chunks that are being read, and `unsent
     connection. Further requests fail with SERVER_TOO_BUSY, after which Kudu's clients retry.
 An executor does the file I/O. Runs on one loop's thread.
 """
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable

@@ -3,8 +3,6 @@
 A chunk is no larger than the rate allows in one period. So each wait is short even at a low rate: the source's session
 does not expire, and a copy soon notices a new rate, its cancellation or the end of its server.
 """
-from __future__ import annotations
-
 import asyncio
 import math
 import time

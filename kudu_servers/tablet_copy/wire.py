@@ -3,8 +3,6 @@
 P1  Everything from a peer is validated before it is used: offsets against the file's length, lengths against limits,
     bytes against their checksum, and a file's length against the one reported earlier.
 """
-from __future__ import annotations
-
 import re
 import struct
 from enum import IntEnum

@@ -1,6 +1,4 @@
 """Whether and when a failed replica is opened again. Pure."""
-from __future__ import annotations
-
 import math
 from typing import Final
 

@@ -7,8 +7,6 @@ F1  The replica fails only if the other voters are a majority, and each is runni
     corruption. Until then it keeps serving.
 F2  A replica shows its own problem before it asks the others, so of two corrupt replicas at most one fails.
 """
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

@@ -6,8 +6,6 @@ N2  So it is if only pending operations are missing, and a majority of its voter
 N3  It is stopped before it asks, so that no two evicted replicas rely on each other.
 Runs on the event loop; an executor reads the log.
 """
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Collection
 from enum import Enum, auto

@@ -8,8 +8,6 @@ F2  Term and vote outlive the data. Readable consensus metadata is removed only 
 F3  A replica that lacks one of its parts is corrupt, never new: it may have acknowledged operations that it no longer
     has.
 """
-from __future__ import annotations
-
 import contextlib
 import errno
 import logging

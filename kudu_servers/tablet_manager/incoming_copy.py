@@ -9,8 +9,6 @@ C3  If the source fails, the downloaded files are kept for the next attempt. If 
 C4  A copy ends with its next chunk once the replica has been evicted, as the target of a cancelled move is.
 Runs on one loop's thread.
 """
-from __future__ import annotations
-
 import asyncio
 import logging
 import time

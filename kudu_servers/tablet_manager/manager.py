@@ -12,8 +12,6 @@ M6  A replica that a leader replaces by a tablet copy elects no candidate that l
     leader may be the only one that has it, after the others have lost unsynced operations.
 Runs on one loop's thread.
 """
-from __future__ import annotations
-
 import asyncio
 import logging
 import time

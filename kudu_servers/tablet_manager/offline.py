@@ -2,8 +2,6 @@
 
 Does blocking I/O. The caller holds the directories' locks.
 """
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple
 

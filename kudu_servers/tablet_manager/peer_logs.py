@@ -4,8 +4,6 @@ P1  Without fsync, a voter whose log is corrupt counts as having none. A power l
     would not repair it. It still votes by its own floor, and is set aside before it is replaced.
 May not touch: files. Runs on the event loop.
 """
-from __future__ import annotations
-
 from typing import Final
 
 from consensus.member.vote_floor import reachable_floor

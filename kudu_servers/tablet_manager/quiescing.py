@@ -3,8 +3,6 @@
 A tablet takes no writes while its leadership is transferred, and each transfer costs an election with synced votes. If
 hundreds began at once, each would last about as long as all of them together. Runs on one loop's thread.
 """
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Final

@@ -10,8 +10,6 @@ L3  A replica with peers whose log is corrupt stays FAILED, but to them it is a 
     that it has acknowledged, if that is known, and a leader replaces it by a tablet copy. That needs no majority.
 Runs on one loop's thread; an executor does the file I/O.
 """
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable

@@ -1,6 +1,4 @@
 """The scrub of a server's replicas, which share one thread and one rate. Runs on the event loop."""
-from __future__ import annotations
-
 import asyncio
 import errno
 import weakref

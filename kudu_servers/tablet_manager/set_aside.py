@@ -8,8 +8,6 @@ A3  A copy records where its log ends. It is deleted once a peer has that, and w
     include those that the master names, because the replica's own config may be lost or outdated.
 Runs on one loop's thread; an executor does the file I/O.
 """
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -7,8 +7,6 @@ V2  A vote is durable before it is sent (R3). Requests are handled one at a time
 V3  This object has exclusive use of the consensus metadata from start() until close() returns.
 Runs in one event loop; an executor reads and writes the file.
 """
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

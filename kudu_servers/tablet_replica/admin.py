@@ -1,6 +1,4 @@
 """The administrative methods of Kudu's ConsensusService, for a replicated tablet (consensus/transport/ports.py)."""
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from consensus.member.admin import Admin

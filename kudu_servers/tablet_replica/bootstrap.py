@@ -1,7 +1,5 @@
 """Tablet bootstrap: opens a replica's files and recovers its Raft state. Does blocking I/O, so run it in an executor.
 """
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 
 from consensus.member.metadata import MetadataFile

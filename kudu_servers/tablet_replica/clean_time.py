@@ -3,8 +3,6 @@
 A timestamp is safe when no operation at or below it can still be committed (R15), and clean once the committed ones
 are applied locally. Runs on one loop's thread.
 """
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

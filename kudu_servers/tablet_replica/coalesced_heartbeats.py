@@ -14,8 +14,6 @@ B2  A follower is woken when an RPC omits it, or none arrived for two heartbeat 
 B3  A follower that was woken only by silence becomes idle again with the next RPC, at no cost to its leader.
 May not touch: files. Runs on one loop's thread.
 """
-from __future__ import annotations
-
 import asyncio
 from collections import defaultdict
 from collections.abc import Iterable

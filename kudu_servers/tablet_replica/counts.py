@@ -1,6 +1,4 @@
 """What a replica counts for its metrics, beyond its rows and its log. Pure."""
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import NamedTuple
 

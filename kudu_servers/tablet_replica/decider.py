@@ -13,8 +13,6 @@ D4  A statement that finds a row changed may hold the tablet (table/row_changes.
     the queue waits for its next write, which goes first.
 Runs on one loop's thread, except that the apply pool decides rounds that are large or must read from disk.
 """
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from functools import partial

@@ -5,8 +5,6 @@ A leader that is cut off steps down only after ten seconds, because Kudu's follo
 successor may be elected after one election timeout, so from then on it sends readers away, to look for that one.
 Runs on one loop's thread.
 """
-from __future__ import annotations
-
 import math
 
 from consensus.member.member import Member

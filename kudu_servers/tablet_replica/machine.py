@@ -8,8 +8,6 @@ M3  While memory is at its limit a follower applies nothing. It keeps acknowledg
     the rest at once: its tablet would otherwise be unreadable.
 The per-batch code is in _machine.pyx. Runs on one loop's thread, except for the two methods that say otherwise.
 """
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final, Protocol
 

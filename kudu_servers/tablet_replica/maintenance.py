@@ -1,6 +1,4 @@
 """A replicated tablet's interface to the maintenance manager (the scheduler), in whose threads its methods run."""
-from __future__ import annotations
-
 import threading
 import time
 from collections import Counter, defaultdict

@@ -12,8 +12,6 @@ G6  A scan can borrow memory for one RPC, whatever open scanners hold. Loans end
     A queue of loans waits while it has lent a thirty-second of the limit.
 G2 to G6 apply only if the limit covers the process, which is when `process` is set.
 """
-from __future__ import annotations
-
 import asyncio
 from collections import Counter, deque
 from collections.abc import Callable

@@ -8,8 +8,6 @@ L3  A replica that loses leadership fails writes with a request id at once, sinc
     leader (L2). Other writes wait until their operation is applied or replaced.
 Runs on one loop's thread.
 """
-from __future__ import annotations
-
 import asyncio
 from typing import Any, Final
 

@@ -3,8 +3,6 @@
 Only changes are logged. A replica that cannot win repeats its pre-election indefinitely without raising its term, so
 within one term that line appears at most once in REPEAT_US.
 """
-from __future__ import annotations
-
 import logging
 from typing import Final
 

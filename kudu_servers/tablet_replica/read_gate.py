@@ -12,8 +12,6 @@ which after a restart or an election can be less than clients have seen. They wa
      Scans then wait until the clean time passes the machine's boot time. This condition does not lapse.
 Runs on one loop's thread.
 """
-from __future__ import annotations
-
 from typing import Final
 
 from consensus.member.clock import elapsed_us

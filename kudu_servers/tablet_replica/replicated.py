@@ -9,8 +9,6 @@ A replica whose disk or files fail stops without affecting others, reports that 
 re-replicated.
 Runs in the server's event loop, which never waits here for a file or a lock.
 """
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable

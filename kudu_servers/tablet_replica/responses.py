@@ -1,8 +1,6 @@
 """The errors for writes that are rejected, in Kudu's codes. Clients act on the status: after ILLEGAL_STATE or ABORTED
 they try another replica, and they retry on a server that is too busy.
 """
-from __future__ import annotations
-
 import asyncio
 from typing import Final
 

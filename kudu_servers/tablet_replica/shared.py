@@ -1,6 +1,4 @@
 """The options and resources that all replicated tablets of one server share."""
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field

@@ -2,8 +2,6 @@
 
 No thread sleeps. While no latency is injected, the log reports directly to the driver. Runs on one loop's thread.
 """
-from __future__ import annotations
-
 import asyncio
 import random
 from typing import NamedTuple

@@ -2,8 +2,6 @@
 
 May not touch: files. Runs on one loop's thread.
 """
-from __future__ import annotations
-
 from functools import partial
 from typing import Final
 

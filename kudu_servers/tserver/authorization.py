@@ -10,8 +10,6 @@
      superusers and servers until it knows that, and while it cannot verify tokens.
 May not touch: files. Runs on the event loop.
 """
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial

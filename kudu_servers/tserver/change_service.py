@@ -10,8 +10,6 @@ The RPC is described in kudu_storage/protos/kudu_storage/changes.proto.
      although it has applied everything up to the point's timestamp. A replica that merely lags reports neither.
 Term starts are read from the log in another thread. Otherwise this touches no files, and it runs on the event loop.
 """
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import ExitStack, suppress

@@ -13,8 +13,6 @@ refuses, and no peer tells the time either, the server trusts its machine's cloc
 
 May not touch: files. Runs on the event loop.
 """
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

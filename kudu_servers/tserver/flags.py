@@ -1,6 +1,4 @@
 """A tablet server's flags, with Kudu's names and defaults, and the options that they stand for. Pure."""
-from __future__ import annotations
-
 from dataclasses import fields
 from typing import Final
 

@@ -7,8 +7,6 @@
  H4  Our masters name all masters in each response. Kudu's, and ours up to release 0.6.0, are asked now and then.
 May not touch: files. Runs on the event loop.
 """
-from __future__ import annotations
-
 import asyncio
 import logging
 import re

@@ -1,6 +1,4 @@
 """The archive of a tablet server's log segments: its flags, and its failures. Contacts no store."""
-from __future__ import annotations
-
 from dataclasses import replace
 
 from kudu_servers.base.flags import Flags

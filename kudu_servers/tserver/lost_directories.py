@@ -1,6 +1,4 @@
 """The way out for a tablet server that cannot start on what is left of its directories."""
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator
 from pathlib import Path

@@ -9,8 +9,6 @@
  L4  While no master responds, those of --tserver_master_addrs are asked again.
 Nothing is stored, so a server that starts needs one running master in its flag. Runs on the event loop.
 """
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

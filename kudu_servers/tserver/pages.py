@@ -1,6 +1,4 @@
 """A tablet server's web pages and metrics: those of every server, its masters and its scanners."""
-from __future__ import annotations
-
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence

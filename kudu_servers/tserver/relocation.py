@@ -6,8 +6,6 @@
      It would otherwise take over, with old data, the next time that the original is restarted.
 Runs on the event loop; an executor does the file I/O.
 """
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable

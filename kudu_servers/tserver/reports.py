@@ -3,8 +3,6 @@
 A tablet that has not changed costs nothing here, except one comparison whenever sizes are measured. Runs on the event
 loop.
 """
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections import Counter

@@ -7,8 +7,6 @@
  T2  It serves RPCs from then on, while replicas are still bootstrapping.
 Runs on the event loop.
 """
-from __future__ import annotations
-
 import asyncio
 import itertools
 import logging
@@ -55,6 +53,7 @@ from kudu_storage.common.hybrid_time import to_micros
 from kudu_storage.common.listing import unlisted
 from kudu_storage.errors import InvalidArgument, Timeout, Unsupported
 from kudu_storage.fs import Disk
+lazy from kudu_servers.tserver.pages import TabletServerPages
 
 # Ten for each of 1,000 servers. Kudu has no limit, and its servers abandon a tablet copy that is refused for long.
 _SESSIONS_MAX: Final = 10_000
@@ -93,8 +92,6 @@ class TabletServer(Server):
         self._joined = asyncio.Event()
 
     def _make_pages(self) -> Any:
-        from kudu_servers.tserver.pages import TabletServerPages
-
         pages = TabletServerPages(self._base, self.manager, self._scans, self._masters.heartbeaters)
         return pages.app(self.why_not_ready)
 

@@ -2,8 +2,6 @@
 
 May not touch: files. Runs on the event loop.
 """
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Callable
 from typing import Any, Final

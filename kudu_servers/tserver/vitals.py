@@ -3,8 +3,6 @@
 Nothing is counted for this on the write path. A tablet that has not changed costs one comparison per measurement,
 unless one of its followers lags. Runs on the event loop; an executor reads row counts under the tablets' locks.
 """
-from __future__ import annotations
-
 import contextlib
 from operator import attrgetter
 from typing import Final

@@ -1,6 +1,4 @@
 """TabletServerService.Write: native code parses the request, and the tablet responds to it."""
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from kudu_servers.tablet_replica._proposer import WriteHandler

@@ -5,8 +5,6 @@ layers (docs/architecture.md): each is one extension module, `_extension.pyx`, w
 cimports from lower layers. Every read of outside bytes goes through a checked cursor (`encoding/cursor.pxd`).
 Functions marked `nogil` never call Python.
 """
-from __future__ import annotations
-
 try:
     from kudu_storage._native.base import crc32c as _probe  # noqa: F401
 except ImportError as error:  # pragma: no cover - only on a broken install

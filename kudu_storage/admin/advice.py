@@ -1,6 +1,4 @@
 """Advice to an operator, as the doctor and commands that have failed give it. Pure."""
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 

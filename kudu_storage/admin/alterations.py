@@ -1,8 +1,6 @@
 """Table alterations for commands, which give their values as JSON."""
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from kudu_storage.admin.json_values import read_array, value_of
 from kudu_storage.admin.ranges.policy import PREFIX
@@ -14,9 +12,7 @@ from kudu_storage.errors import InvalidArgument
 from kudu_storage.protos import pb
 from kudu_storage.schema.schema import ColumnSchema
 from kudu_storage.table.wire_conditions import VERSION_COLUMN
-
-if TYPE_CHECKING:
-    from kudu_storage.client.cluster.cluster import Cluster
+lazy from kudu_storage.client.cluster.cluster import Cluster
 
 DISABLE_COMPACTION: Final = "kudu.table.disable_compaction"
 

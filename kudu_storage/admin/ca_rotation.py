@@ -3,11 +3,9 @@
 A1  A rotation starts only if every master can follow it.
 A2  The previous CA is dropped only after every server has presented a certificate of the new one in a TLS handshake.
 """
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from kudu_storage.admin.advice import Command, Step
 from kudu_storage.admin.single_server import SingleServer, lacks_service
@@ -18,10 +16,8 @@ from kudu_storage.errors import ClusterError, RpcError
 from kudu_storage.protos import pb
 from kudu_storage.rpc.connection import connect
 from kudu_storage.rpc.negotiation.certificates import validity_of
-
-if TYPE_CHECKING:
-    from kudu_storage.admin.undo import UndoLog
-    from kudu_storage.client.cluster.cluster import Cluster
+lazy from kudu_storage.admin.undo import UndoLog
+lazy from kudu_storage.client.cluster.cluster import Cluster
 
 _SERVICE: Final = "kudu_storage.ClusterCaService"
 _POLL_S: Final = 0.5

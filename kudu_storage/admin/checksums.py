@@ -3,12 +3,10 @@
  C1  A server scans only a few replicas at a time. A tablet starts when all its servers have a free slot.
  C2  After a timeout, the result has the checksums that were complete.
 """
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from kudu_storage.admin.health import Survey, SurveyedServer, SurveyedTable, Trouble
 from kudu_storage.admin.placement import PlacedTablet
@@ -19,9 +17,7 @@ from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.addresses import parse_addresses
 from kudu_storage.errors import ClusterError
 from kudu_storage.protos import pb
-
-if TYPE_CHECKING:
-    from kudu_storage.client.cluster.cluster import Cluster
+lazy from kudu_storage.client.cluster.cluster import Cluster
 
 _AT_SNAPSHOT: Final = 2         # kudu.ReadMode
 _LOOK_S: Final = 5.0            # between two looks whether there is progress

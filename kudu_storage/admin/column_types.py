@@ -1,6 +1,4 @@
 """Parses column types such as `INT64`, `decimal(9, 2)` and `VARCHAR(20)`. Pure."""
-from __future__ import annotations
-
 import re
 from typing import Final
 

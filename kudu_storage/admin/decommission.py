@@ -3,12 +3,10 @@
 Each step can be repeated, so a run that has failed or was killed is simply run again. One that fails or is cancelled
 returns the servers that it has not unregistered to service, and leaves the moved replicas where they are.
 """
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from kudu_storage.admin.advice import Command, Step
 from kudu_storage.admin.disk_usage import size_of
@@ -25,10 +23,8 @@ from kudu_storage.common.limits import MIB
 from kudu_storage.common.report_text import counted
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.protos import enum_number
-
-if TYPE_CHECKING:
-    from kudu_storage.admin.undo import UndoLog
-    from kudu_storage.client.cluster.cluster import Cluster
+lazy from kudu_storage.admin.undo import UndoLog
+lazy from kudu_storage.client.cluster.cluster import Cluster
 
 _READY: Final = enum_number("kudu.tablet.TabletDataState", "TABLET_DATA_READY")
 

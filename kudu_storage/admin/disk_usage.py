@@ -1,6 +1,4 @@
 """How large a surveyed cluster's tablets are, and how much space its tablet servers have for them. Pure."""
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence
 from statistics import fmean

@@ -5,8 +5,6 @@
  K2  An error reduces availability or shows that something is wrong. A warning is something that an operator should
      know.
 """
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -81,15 +79,15 @@ class SurveyedServer:
     trouble: Trouble | None = None
     error_kind: str = ""        # the `kind` of the RpcError behind the trouble
     flags: dict[str, list[Flag]] = field(default_factory=dict)              # by category
-    consensus: dict[str, pb.ConsensusStatePB] = field(default_factory=dict)     # by tablet
+    consensus: "dict[str, pb.ConsensusStatePB]" = field(default_factory=dict)     # by tablet
     # These fields apply only to tablet servers.
     machine: str = ""
     has_listed_replicas: bool = False
-    replicas: dict[str, pb.TabletStatusPB] = field(default_factory=dict)    # by tablet
+    replicas: "dict[str, pb.TabletStatusPB]" = field(default_factory=dict)    # by tablet
     quiescing: Quiescing | None = None
     # The least and the most by which its hybrid clock can be ahead of the surveying process's monotonic clock.
     clock_offset_us: tuple[int, int] | None = None
-    disks: Sequence[pb.DataDiskPB] = ()
+    disks: "Sequence[pb.DataDiskPB]" = ()
     lacks_space: bool = False
 
     @property
@@ -105,9 +103,9 @@ class SurveyedTable:
     name: str
     num_replicas: int
     tablets: list[PlacedTablet]
-    columns: Sequence[pb.ColumnSchemaPB] = ()
-    authz_token: pb.SignedTokenPB | None = None
-    partition_schema: pb.PartitionSchemaPB | None = None
+    columns: "Sequence[pb.ColumnSchemaPB]" = ()
+    authz_token: "pb.SignedTokenPB | None" = None
+    partition_schema: "pb.PartitionSchemaPB | None" = None
     is_soft_deleted: bool = False
     unstarted_count: int = 0        # of new tablets that have had no leader yet, which `tablets` lacks
 
@@ -158,7 +156,7 @@ class ReplicaReport:
     is_leader: bool
     is_voter: bool
     state: int = _UNKNOWN_STATE     # kudu.tablet.TabletStatePB
-    status: pb.TabletStatusPB | None = None
+    status: "pb.TabletStatusPB | None" = None
     members: Members | None = None
 
     @property

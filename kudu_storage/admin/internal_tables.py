@@ -1,6 +1,4 @@
 """The names of the tables that commands create for their own use. Masters know them too. Pure."""
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -1,6 +1,4 @@
 """Parses `table scan --predicates`, such as `["AND", [">=", "id", 10], ["NOTNULL", "note"]]`. Pure."""
-from __future__ import annotations
-
 import json
 from typing import Any, Final
 

@@ -2,8 +2,6 @@
 
 Dates and times are the stored numbers, as in Kudu's tool, or ISO 8601 strings. Decimals are numbers or strings.
 """
-from __future__ import annotations
-
 import datetime
 import json
 from collections.abc import Sequence

@@ -1,11 +1,9 @@
 """Spreads a cluster's tablet leaders evenly: surveys it, plans (rebalancing/leaders.py), and transfers leaderships."""
-from __future__ import annotations
-
 import asyncio
 import sys
 from collections import Counter
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from kudu_storage.admin.health import Report
 from kudu_storage.admin.membership import Membership, NoLeader
@@ -15,9 +13,7 @@ from kudu_storage.admin.rebalancing.leaders import Transfer, plan_transfers
 from kudu_storage.admin.survey import BRIEF_START_WAIT_S, SurveySettings
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.errors import ClusterError
-
-if TYPE_CHECKING:
-    from kudu_storage.client.cluster.cluster import Cluster
+lazy from kudu_storage.client.cluster.cluster import Cluster
 
 _AT_ONCE: Final = 4     # a tablet takes no writes during its transfer, and many elections slow each other down
 _TRANSFER_S: Final = 5.0

@@ -2,13 +2,11 @@
 
 The numbers are those of `kudu perf loadgen`, so runs with the same start collide, and a run can delete its own rows.
 """
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Final
+from typing import Final
 from uuid import uuid4
 
 from kudu_storage._native.base.uninterrupted import uninterrupted
@@ -21,9 +19,8 @@ from kudu_storage.client.schema import INT32, INT64, STRING, schema_builder
 from kudu_storage.errors import KuduStorageError, RowError
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.outcomes import WriteReport
-
-if TYPE_CHECKING:
-    from kudu_storage.client.cluster.tables import TableInfo
+lazy from kudu_storage.client.cluster.deadlines import Deadline
+lazy from kudu_storage.client.cluster.tables import TableInfo
 
 _BLOCK_ROWS: Final = 20_000
 _SIGNALS_S: Final = 0.5
@@ -128,8 +125,6 @@ def _wait_for(threads: Iterable[threading.Thread]) -> None:
 async def make_load_table(client: Connected, load: Load, database: str, buckets: int, ranges: int, replicas: int,
                           timeout_s: float) -> str:
     """Create a table whose ranges the load's threads fill in parallel, and return its name."""
-    from kudu_storage.client.cluster.deadlines import Deadline
-
     builder = schema_builder()
     builder.add_column(_KEY, INT64, primary_key=True)
     builder.add_column("int_val", INT32)

@@ -1,6 +1,4 @@
 """Which tablets would lose their majority with one location. Pure."""
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping
 

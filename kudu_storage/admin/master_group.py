@@ -3,11 +3,9 @@
 The masters are asked one by one, not through their leader: if `master add` is run again after a second master became a
 voter, there is no leader until that master runs.
 """
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from kudu_storage.admin.single_server import CATALOG, SingleServer
 from kudu_storage.admin.voters import missing_for_majority
@@ -17,9 +15,7 @@ from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.servers import MASTER
 from kudu_storage.errors import ClusterError
 from kudu_storage.protos import pb
-
-if TYPE_CHECKING:
-    from kudu_storage.client.cluster.cluster import Cluster
+lazy from kudu_storage.client.cluster.cluster import Cluster
 
 _DYNAMIC_MULTI_MASTER: Final = 6    # kudu.master.MasterFeatures
 _ASK_S_MAX: Final = 10.0            # a master that is silent for longer counts as down

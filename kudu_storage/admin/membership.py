@@ -3,11 +3,9 @@
 A move is one configuration change that marks the new replica for promotion once it has caught up, and the old one for
 replacement. The leader and the master do the rest, while move() polls. It waits out elections and unresponsive leaders.
 """
-from __future__ import annotations
-
 from contextlib import suppress
 from enum import IntEnum
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from kudu_storage.admin.health import TabletHealth
 from kudu_storage.admin.placement import PlacedReplica, tablet_of
@@ -21,9 +19,7 @@ from kudu_storage.client.cluster.addresses import Address
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.errors import ClusterError, KuduAborted, KuduNotFound, KuduTimedOut
 from kudu_storage.protos import pb
-
-if TYPE_CHECKING:
-    from kudu_storage.client.cluster.cluster import Cluster
+lazy from kudu_storage.client.cluster.cluster import Cluster
 
 _ABRUPT, _GRACEFUL = 1, 2               # kudu.consensus.LeaderStepDownMode
 _ADD, _REMOVE, _MODIFY = 1, 2, 3        # kudu.consensus.ChangeConfigType

@@ -1,9 +1,7 @@
 """Lists and cancels the replica moves in flight. The tablets' Raft configurations are their only record."""
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Iterable
 from enum import Enum
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from kudu_storage.admin.health import Report, TabletReport
 from kudu_storage.admin.membership import Membership
@@ -12,9 +10,7 @@ from kudu_storage.admin.survey import SurveySettings
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.errors import ClusterError
 from kudu_storage.protos import pb
-
-if TYPE_CHECKING:
-    from kudu_storage.client.cluster.cluster import Cluster
+lazy from kudu_storage.client.cluster.cluster import Cluster
 
 
 class Stage(Enum):
@@ -33,7 +29,7 @@ class MoveInFlight(NamedTuple):
     stage: Stage
     sources: list[str]
     targets: list[str]
-    config: pb.RaftConfigPB
+    config: "pb.RaftConfigPB"
 
 
 def moves_in_flight(report: Report) -> dict[str, MoveInFlight]:

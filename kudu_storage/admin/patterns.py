@@ -2,8 +2,6 @@
 
 `*` matches any characters, `?` matches one or none, and a backslash escapes the next character.
 """
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 

@@ -1,6 +1,4 @@
 """The current locations of tablets' replicas, including non-voters, fetched from the master without caching."""
-from __future__ import annotations
-
 from collections.abc import Set
 from dataclasses import dataclass
 from typing import Final, NamedTuple

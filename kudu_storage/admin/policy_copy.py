@@ -1,11 +1,9 @@
 """Gives a restored table or a copy its source's range policy and version column, and warns of what it leaves out."""
-from __future__ import annotations
-
 import logging
 import math
 import time
 from collections.abc import Collection, Mapping
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from kudu_storage.admin.alterations import set_properties
 from kudu_storage.admin.placement import tablets_of
@@ -14,10 +12,8 @@ from kudu_storage.admin.ranges.policy import KEEP, PAUSED, UNIT, parse_policy, p
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.errors import InvalidArgument, KuduInvalidArgument, KuduNotSupported
 from kudu_storage.table.wire_conditions import VERSION_COLUMN
-
-if TYPE_CHECKING:
-    from kudu_storage.client.cluster.cluster import Cluster
-    from kudu_storage.client.cluster.tables import TableInfo
+lazy from kudu_storage.client.cluster.cluster import Cluster
+lazy from kudu_storage.client.cluster.tables import TableInfo
 
 _SOON_S: Final = 3600       # a range that expires within this time would be gone before anyone has used it
 _log = logging.getLogger(__name__)

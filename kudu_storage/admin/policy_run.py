@@ -3,11 +3,8 @@
 It stores nothing between runs, so it has no retention clock. Instead, a range must have expired by the clocks of both
 this machine and the tablet servers, and the later ranges must reach the present without a gap.
 """
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
-from typing import TYPE_CHECKING
 
 from kudu_storage.admin.ranges.planner import Bounds, Planner
 from kudu_storage.admin.ranges.policy import UNIT, RangePolicy
@@ -19,10 +16,8 @@ from kudu_storage.common.hybrid_time import to_micros
 from kudu_storage.common.times import utc_text
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.protos import pb
-
-if TYPE_CHECKING:
-    from kudu_storage.client.cluster.cluster import Cluster
-    from kudu_storage.client.cluster.tables import TableInfo
+lazy from kudu_storage.client.cluster.cluster import Cluster
+lazy from kudu_storage.client.cluster.tables import TableInfo
 
 
 async def apply_policy(cluster: Cluster, name: str, policy: RangePolicy, report: Callable[[bool, str], None],

@@ -12,15 +12,13 @@
  A7  Replicas are swapped for their sizes only while their counts need no move. No swap returns a replica to a server
      that it has left in this run, so the run ends however the sizes change.
 """
-from __future__ import annotations
-
 import asyncio
 import math
 from collections import Counter
 from collections.abc import Callable, Collection
 from contextlib import suppress
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from kudu_storage.admin.disk_usage import size_of, usages_of
 from kudu_storage.admin.health import (
@@ -46,10 +44,8 @@ from kudu_storage.client.cluster.addresses import parse_addresses
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.errors import ClusterError, KuduTimedOut
 from kudu_storage.protos import pb
-
-if TYPE_CHECKING:
-    from kudu_storage.admin.undo import UndoLog
-    from kudu_storage.client.cluster.cluster import Cluster
+lazy from kudu_storage.admin.undo import UndoLog
+lazy from kudu_storage.client.cluster.cluster import Cluster
 
 TURN_AUTOMATIC_OFF: Final = "kudu-storage master set_flag_for_all MASTERS auto_rebalancing_enabled false"
 _PLAN_AGE_S_MAX: Final = 60.0   # Writes use space too, so a plan becomes outdated (A6).

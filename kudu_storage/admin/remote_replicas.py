@@ -2,12 +2,12 @@
 
 A change is first prepared, which validates it and words what it may lose. It happens only when it is run.
 """
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
+
+lazy from google.protobuf.message import Message
 
 from kudu_storage.admin.health import members_of
 from kudu_storage.admin.single_server import (
@@ -27,12 +27,8 @@ from kudu_storage.errors import ClusterError, RpcError
 from kudu_storage.protos import enum_name, pb
 from kudu_storage.rpc.proxy import Answer, CallOptions
 from kudu_storage.schema.schema import Schema
-
-if TYPE_CHECKING:
-    from google.protobuf.message import Message
-
-    from kudu_storage._native.columns.block import ColumnBlock
-    from kudu_storage.client.cluster.servers import Servers
+lazy from kudu_storage._native.columns.block import ColumnBlock
+lazy from kudu_storage.client.cluster.servers import Servers
 
 TOMBSTONED: Final = "TABLET_DATA_TOMBSTONED"
 _TERM_MAX: Final = 2**63 - 1

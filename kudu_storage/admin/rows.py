@@ -1,8 +1,5 @@
 """Finds a row, or the tablet that would hold it, by its primary key."""
-from __future__ import annotations
-
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage.client.cluster import statuses
@@ -12,9 +9,7 @@ from kudu_storage.client.cluster.tables import TableInfo
 from kudu_storage.client.cluster.tablet_scan import ScanSpec
 from kudu_storage.client.cluster.tablets import Tablet
 from kudu_storage.table.predicates import Predicate
-
-if TYPE_CHECKING:
-    from kudu_storage.client.cluster.cluster import Cluster
+lazy from kudu_storage.client.cluster.cluster import Cluster
 
 
 async def tablet_of_row(cluster: Cluster, table: TableInfo, key: Sequence[bytes], deadline: Deadline) -> Tablet:

@@ -1,7 +1,4 @@
 """What the masters record about a tablet server: its maintenance mode and its registration."""
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
 
 from kudu_storage.admin.single_server import SingleServer
 from kudu_storage.client.cluster import statuses
@@ -10,9 +7,7 @@ from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.servers import MASTER
 from kudu_storage.errors import ClusterError
 from kudu_storage.protos import pb
-
-if TYPE_CHECKING:
-    from kudu_storage.client.cluster.cluster import Cluster
+lazy from kudu_storage.client.cluster.cluster import Cluster
 
 
 async def set_maintenance_mode(cluster: Cluster, uuid: str, is_on: bool, timeout_s: float, *,

@@ -1,6 +1,4 @@
 """Administrative RPCs to a single server, such as reading its status and reading or setting its flags."""
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any, Final
 

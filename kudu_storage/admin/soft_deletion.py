@@ -1,17 +1,12 @@
 """Recognizes soft-deleted tables, which can be opened, read and written until they are purged."""
-from __future__ import annotations
-
 import logging
 from dataclasses import replace
-from typing import TYPE_CHECKING
 
 from kudu_storage.admin.alterations import DISABLE_COMPACTION
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.deadlines import Deadline
-
-if TYPE_CHECKING:
-    from kudu_storage.client.cluster.cluster import Cluster
-    from kudu_storage.client.cluster.tables import TableInfo
+lazy from kudu_storage.client.cluster.cluster import Cluster
+lazy from kudu_storage.client.cluster.tables import TableInfo
 
 _log = logging.getLogger(__name__)
 

@@ -2,8 +2,6 @@
 
 Only this package's servers report their disks and connections (health.proto). Kudu's show the replica's status.
 """
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Final, NamedTuple
 

@@ -1,11 +1,9 @@
 """Concurrent collection of the server state that ksck checks (health.py). An unresponsive server costs one timeout."""
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from kudu_storage.admin.health import (
     TIME_SOURCE,
@@ -30,9 +28,7 @@ from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.common.hybrid_time import to_micros
 from kudu_storage.errors import ClusterError, KuduNotAuthorized, KuduNotFound, KuduStorageError, KuduTimedOut
 from kudu_storage.protos import enum_name, pb
-
-if TYPE_CHECKING:
-    from kudu_storage.client.cluster.cluster import Cluster
+lazy from kudu_storage.client.cluster.cluster import Cluster
 
 BRIEF_START_WAIT_S: Final = 10.0        # for commands that need only the tablets that can have rows
 _TRANSACTIONS: Final = "kudu_system.kudu_transactions"

@@ -2,12 +2,9 @@
 
 Columns keep their ids. If the source has dropped columns, the copy is created with placeholders that are then dropped.
 """
-from __future__ import annotations
-
 import time
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING
 from uuid import uuid4
 
 from kudu_storage._native.columns.block import ColumnBlock
@@ -26,9 +23,7 @@ from kudu_storage.schema.cell_text import column_text, schema_text
 from kudu_storage.schema.partition import HashDimension
 from kudu_storage.schema.schema import ColumnSchema, Schema
 from kudu_storage.schema.types import BY_NAME
-
-if TYPE_CHECKING:
-    from kudu_storage.client.cluster.cluster import Cluster
+lazy from kudu_storage.client.cluster.cluster import Cluster
 
 
 @dataclass(frozen=True, slots=True)

@@ -6,8 +6,6 @@
 Names may also be in camelCase, as in protobuf's JSON mapping. Two quirks of Kudu's tool are kept, so that both create
 the same table: columns are NOT NULL by default, and range columns are sorted by name.
 """
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass

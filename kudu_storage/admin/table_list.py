@@ -1,19 +1,14 @@
 """Lists a cluster's tables with their tablets, for `table list`."""
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
 
 from kudu_storage.admin.placement import PlacedTablet, tablets_of
 from kudu_storage.client.cluster.catalog import ListedTable
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.errors import KuduNotFound
 from kudu_storage.schema.partition import PartitionSchema
-
-if TYPE_CHECKING:
-    from kudu_storage.client.cluster.cluster import Cluster
+lazy from kudu_storage.client.cluster.cluster import Cluster
 
 # Tables that the master is asked about at a time.
 AT_ONCE = 8

@@ -3,13 +3,10 @@
  T1  The scanners on the servers stay open however long the reader pauses between blocks: its output may go to a pager.
  T2  A snapshot scan reads all tablets at one timestamp, as in cluster/table_scan.A1.
 """
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage.background.tasks import start_task
@@ -30,11 +27,9 @@ from kudu_storage.client.cluster.tablet_scan import (
 )
 from kudu_storage.client.cluster.tablets import Tablet
 from kudu_storage.errors import KuduNotAuthorized, KuduStorageError
-
-if TYPE_CHECKING:
-    from kudu_storage.client.arrow_writes import Connected
-    from kudu_storage.client.cluster.cluster import Cluster
-    from kudu_storage.table.predicates import Predicate
+lazy from kudu_storage.client.arrow_writes import Connected
+lazy from kudu_storage.client.cluster.cluster import Cluster
+lazy from kudu_storage.table.predicates import Predicate
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,7 +37,7 @@ class Wanted:
     """The options of a scan of a table."""
 
     columns: tuple[str, ...] | None = None      # None: all
-    predicates: tuple[Predicate, ...] = ()
+    predicates: "tuple[Predicate, ...]" = ()
     tablets: frozenset[str] = frozenset()       # none: all
     batch_bytes: int | None = None              # None: as servers have it by default
     at_once: int = 2                            # tablets

@@ -1,6 +1,4 @@
 """The rule of a tablet's health, which `cluster ksck` and the master's pages share. It is that of Kudu's ksck. Pure."""
-from __future__ import annotations
-
 from enum import Enum
 
 from kudu_storage.common.majority import is_majority

@@ -5,19 +5,15 @@
      after a second interrupt.
  U3  Undoing prints nothing, so it does not depend on a terminal that may be gone.
 """
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import asynccontextmanager
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from kudu_storage.admin.advice import Command, Step, listed
 from kudu_storage.common.report_text import counted
 from kudu_storage.errors import ClusterError
-
-if TYPE_CHECKING:
-    from kudu_storage.client.cluster.addresses import Address
+lazy from kudu_storage.client.cluster.addresses import Address
 
 
 class _Change(NamedTuple):

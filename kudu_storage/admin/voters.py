@@ -1,10 +1,8 @@
 """Checks that the voters of a planned Raft configuration could commit, for tablets and masters alike."""
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final, Literal
+from typing import Final, Literal
 
 from kudu_storage.admin.single_server import CONSENSUS, SingleServer
 from kudu_storage.client.cluster.addresses import Address
@@ -12,9 +10,7 @@ from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.common.majority import is_majority
 from kudu_storage.errors import ClusterError
 from kudu_storage.protos import pb
-
-if TYPE_CHECKING:
-    from kudu_storage.client.cluster.cluster import Cluster
+lazy from kudu_storage.client.cluster.cluster import Cluster
 
 _PATIENCE_S: Final = 5.0        # A new leader does not know the health of its followers at once.
 _POLL_S: Final = 0.25

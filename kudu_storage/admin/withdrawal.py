@@ -2,11 +2,9 @@
 
 A state that the server was in already belongs to an operator or to another command, so it is reported and not undone.
 """
-from __future__ import annotations
-
 import asyncio
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from kudu_storage.admin.advice import Command, Step
 from kudu_storage.admin.server_states import registrations, set_maintenance_mode
@@ -14,10 +12,8 @@ from kudu_storage.admin.single_server import SingleServer
 from kudu_storage.client.cluster.addresses import parse_addresses
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.protos import pb
-
-if TYPE_CHECKING:
-    from kudu_storage.admin.undo import UndoLog
-    from kudu_storage.client.cluster.cluster import Cluster
+lazy from kudu_storage.admin.undo import UndoLog
+lazy from kudu_storage.client.cluster.cluster import Cluster
 
 # Kinds of changes in the undo log.
 MAINTENANCE: Final = "maintenance"

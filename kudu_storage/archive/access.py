@@ -1,6 +1,4 @@
 """What all operations on a repository share: their keys, their clock, their errors and some arguments."""
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Iterator, Sequence

@@ -1,6 +1,4 @@
 """Keeps the backups that openings have taken out of the way of those that a user asks for. Raises OSError."""
-from __future__ import annotations
-
 import contextlib
 import secrets
 from collections.abc import Iterator, Sequence

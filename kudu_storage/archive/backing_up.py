@@ -1,6 +1,4 @@
 """Adds a backup to a repository. It is taken and verified in a scratch directory, and then packed."""
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Iterable, Iterator, Sequence

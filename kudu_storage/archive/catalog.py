@@ -1,6 +1,4 @@
 """Reads what a repository has, and sorts its backups and timelines by name and by directory. Read-only."""
-from __future__ import annotations
-
 import contextlib
 import copy
 import os

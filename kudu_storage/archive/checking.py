@@ -1,6 +1,4 @@
 """Proves that a repository can be restored, by a restore into a scratch directory and by reading all else."""
-from __future__ import annotations
-
 import contextlib
 import os
 import secrets

@@ -1,6 +1,4 @@
 """Records which branch of a fork is the real service."""
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from kudu_storage.archive import access

@@ -1,6 +1,4 @@
 """Deletes a name that is no longer in use."""
-from __future__ import annotations
-
 import shutil
 from collections.abc import Sequence
 from pathlib import Path

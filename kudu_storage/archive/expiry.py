@@ -9,8 +9,6 @@ X4  A timeline is shortened only if its directory has a backup, or it was retire
     counts is not retired.
 X5  It needs no space before it has freed some: a write that fails is repeated after all deletions.
 """
-from __future__ import annotations
-
 import contextlib
 import itertools
 import math

@@ -1,6 +1,4 @@
 """Lists the backups of a repository, and the times that they and the archived segments cover. Read-only."""
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from datetime import datetime

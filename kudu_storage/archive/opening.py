@@ -10,8 +10,6 @@ N4  Any other copy or restore gets a name, and a backup that leads to it, before
 N5  A successor has each name of its predecessor, and a backup under each that leads to it.
 N6  One process at a time does these steps for a directory. Each is done only if needed, so any opening completes them.
 """
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import math

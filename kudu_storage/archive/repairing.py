@@ -1,6 +1,4 @@
 """Lets a repair read the backups in a repository, which may have log segments that the archive no longer has."""
-from __future__ import annotations
-
 import contextlib
 import itertools
 import os

@@ -1,6 +1,4 @@
 """Rebuilds each log of an unpacked backup, and the tables that were created after it (archive/restoring.Z1)."""
-from __future__ import annotations
-
 import contextlib
 import itertools
 import shutil

@@ -5,8 +5,6 @@ Z2  A backup that is corrupt gives way to an earlier one, but only if the archiv
 Z3  A log that ends before the requested time is accepted if a later backup, a later footer or the log itself shows that
     it was quiet.
 """
-from __future__ import annotations
-
 import contextlib
 import glob
 import itertools

@@ -1,6 +1,4 @@
 """Decides how many of a service's newest backups a policy keeps. Pure."""
-from __future__ import annotations
-
 import itertools
 import statistics
 from collections.abc import Sequence

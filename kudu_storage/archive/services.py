@@ -9,8 +9,6 @@ S5  A copy or a restore at the path of the service succeeds it. A directory that
     the service may only have started without its disk. The next backup or expiry records what this rule has found,
     which converts a repository of release 0.6.0.
 """
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from dataclasses import dataclass, field

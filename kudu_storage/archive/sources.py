@@ -2,8 +2,6 @@
 
 An archive's `History` relates the timelines of one log. A restored tablet has a new id, so a name goes by directories.
 """
-from __future__ import annotations
-
 import copy
 import hashlib
 import math

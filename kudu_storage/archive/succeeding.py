@@ -1,6 +1,4 @@
 """Decides, on a directory's own host, whether it succeeds the service of a name, and records that."""
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from pathlib import Path

@@ -6,8 +6,6 @@ that one for any time, so a loop has another executor for as long as a RaftRepli
 A thread cannot be cancelled. So a caller that is cancelled leaves its work running, unless it uses `to_the_end()`.
 Work that may wait for another process or for a transaction uses `withdrawable()`, which ends those waits.
 """
-from __future__ import annotations
-
 import contextlib
 import contextvars
 import math
@@ -15,18 +13,18 @@ import threading
 import time
 import weakref
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
+lazy import asyncio
+lazy import concurrent.futures
+lazy from asyncio import AbstractEventLoop, Future
+lazy from concurrent.futures import Executor, ThreadPoolExecutor
 
 from kudu_storage._native.base.uninterrupted import threads_are_greenlets
 from kudu_storage.background.deferred_logging import get_logger
 from kudu_storage.common.time_limits import given_up_when
 from kudu_storage.process.event_loop import running_loop
 from kudu_storage.process.process_end import main_has_ended
-
-if TYPE_CHECKING:
-    import concurrent.futures
-    from asyncio import AbstractEventLoop, Future
-    from concurrent.futures import Executor
+lazy from kudu_storage.background.tasks import shielded
 
 _log = get_logger(__name__)
 # Threads start on demand, and a replica has only a few jobs at a time, so no job waits for another one.
@@ -97,8 +95,6 @@ def withdrawable[T](function: Callable[..., T], *arguments: Any, executor: Execu
 
 def wrap_future[T](future: concurrent.futures.Future[T]) -> Future[T]:
     """Like `asyncio.wrap_future()`, but also for a future that a greenlet of the loop's own thread completes."""
-    import asyncio
-
     loop = asyncio.get_running_loop()
     wrapped = asyncio.wrap_future(future, loop=loop)
     future.add_done_callback(lambda _: _wake_from_greenlet(loop))
@@ -124,10 +120,6 @@ async def close_in_thread(close: Callable[[], object], *, executor: Executor | N
 
 
 async def _ended[T](running: Future[T], when_cancelled: Callable[[], None]) -> T:
-    import asyncio
-
-    from kudu_storage.background.tasks import shielded
-
     try:
         return await shielded(running)
     except asyncio.CancelledError:
@@ -155,8 +147,6 @@ def in_daemon_thread(loop: AbstractEventLoop, work: Callable[[], None], then: Ca
 
 def reserve_executor(loop: AbstractEventLoop) -> object:
     """Give `in_thread()` an executor of its own in this loop. Its threads end once no caller holds the result."""
-    from concurrent.futures import ThreadPoolExecutor
-
     return _executors.setdefault(loop, ThreadPoolExecutor(_THREADS_MAX, "raft"))
 
 

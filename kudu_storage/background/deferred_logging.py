@@ -4,8 +4,6 @@ A handler is the program's code. It may block, or write to the very log or table
 records of background threads (threads.py) are handled by a thread that does nothing else. A background
 thread waits for that only briefly, so that a record normally precedes the effects that it announces.
 """
-from __future__ import annotations
-
 import _thread
 import functools
 import logging

@@ -1,6 +1,4 @@
 """An executor for servers inside another program, whose threads and `atexit` functions outlast its main thread."""
-from __future__ import annotations
-
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 

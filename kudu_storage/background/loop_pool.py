@@ -3,8 +3,6 @@
 A standard executor would cost two futures, a lock and a socket write for each job. Here a result costs one queue
 entry, and the loop is woken once for all results that are ready.
 """
-from __future__ import annotations
-
 import os
 import threading
 from asyncio import AbstractEventLoop

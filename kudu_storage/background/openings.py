@@ -3,12 +3,11 @@
 The cancelled task goes on at once. Its thread closes what it has opened, and a later opening of the same directory in
 this process waits for that, instead of finding it locked.
 """
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Callable
 from typing import Any, Protocol
+lazy from concurrent.futures import ThreadPoolExecutor
 
 from kudu_storage._native.base.step_lock import StepEvent
 from kudu_storage.background.blocking import withdrawable
@@ -30,8 +29,6 @@ after_fork_in_child(_cancelled.clear)
 
 async def open_in_thread[T: Closable](path: object, open_it: Callable[[], T]) -> T:
     """It has a thread of its own, and so never waits for a program's jobs."""
-    from concurrent.futures import ThreadPoolExecutor
-
     def discard() -> None:
         try:
             with contextlib.suppress(KuduStorageError), given_up_when(lambda: True):

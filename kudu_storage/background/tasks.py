@@ -1,6 +1,4 @@
 """Starts tasks and shields them, in the same way with any task factory."""
-from __future__ import annotations
-
 import asyncio
 import inspect
 from collections.abc import Awaitable, Callable, Coroutine

@@ -4,8 +4,6 @@ A greenlet would stand still in a process that never runs gevent's loop, such as
 loop during disk I/O, and would go on in a forked child. These threads must not wait for anything of gevent's, so they
 share only `_thread.RLock`s and the locks of step_lock.pyx with the program. A program does not wait for them at exit.
 """
-from __future__ import annotations
-
 import _thread
 import os
 import sys

@@ -3,8 +3,6 @@
     backup_table(client.table("metrics"), "/backups")
     restore_table(client, "/backups", new_table_name="metrics_restored")
 """
-from __future__ import annotations
-
 from kudu_storage.backup.backing_up import Backup, backup_table, backup_tables
 from kudu_storage.backup.continuing import backup_checkpoint
 from kudu_storage.backup.restoring import restore_table

@@ -4,8 +4,6 @@
  B2  Memory holds a few row groups, however large the table is.
  B3  The tablets' applied points are checked before the tablets are read (past.P1), and again afterwards.
 """
-from __future__ import annotations
-
 import asyncio
 import datetime
 import logging
@@ -14,7 +12,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from concurrent.futures import Executor, ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage.admin.internal_tables import STATE_TABLE
@@ -42,10 +40,8 @@ from kudu_storage.fs.files.key_providers import provider_of
 from kudu_storage.fs.files.presence import is_dir
 from kudu_storage.fs.object_stores.paths import Location, RemotePath, root_of
 from kudu_storage.process.extras import import_pyarrow
-
-if TYPE_CHECKING:
-    from kudu_storage.client.cluster.tablets import Tablet
-    from kudu_storage.client.table import Table
+lazy from kudu_storage.client.cluster.tablets import Tablet
+lazy from kudu_storage.client.table import Table
 
 _TABLETS_AT_ONCE: Final = 4
 _BATCH_BYTES: Final = ROW_GROUP_BYTES // 2

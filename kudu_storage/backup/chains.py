@@ -10,8 +10,6 @@
  C4  Files that cannot be parts, such as a list of checksums, are ignored.
  C5  In an object store, a directory without files is no backup. A bucket with versioning lists deleted ones that way.
 """
-from __future__ import annotations
-
 import functools
 import logging
 from collections.abc import Callable, Iterable, Iterator

@@ -1,11 +1,8 @@
 """`table backups check`: whether a table's backups are recent and can be continued, and whether all tables are seen."""
-from __future__ import annotations
-
 import logging
 import re
 from dataclasses import dataclass
 from enum import Enum, auto
-from typing import TYPE_CHECKING
 
 from kudu_storage.admin.single_server import PRIVILEGES, lacks_service
 from kudu_storage.backup import layout
@@ -17,12 +14,10 @@ from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.common.times import duration_text
 from kudu_storage.errors import ClusterError, NotFound
 from kudu_storage.protos import pb
-
-if TYPE_CHECKING:
-    from kudu_storage.backup.encryption import Keys
-    from kudu_storage.client.cluster.cluster import Cluster
-    from kudu_storage.client.table import Table
-    from kudu_storage.fs.object_stores.paths import Location
+lazy from kudu_storage.backup.encryption import Keys
+lazy from kudu_storage.client.cluster.cluster import Cluster
+lazy from kudu_storage.client.table import Table
+lazy from kudu_storage.fs.object_stores.paths import Location
 
 _log = logging.getLogger(__name__)
 
@@ -31,8 +26,8 @@ _log = logging.getLogger(__name__)
 class Check:
     """The check of the backups under `root`. With `max_age_s`, a table's newest backup must not be older."""
 
-    root: Location
-    keys: Keys
+    root: "Location"
+    keys: "Keys"
     margin_s: float
     max_age_s: float | None
     timeout_s: float

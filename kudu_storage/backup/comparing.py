@@ -4,13 +4,11 @@
      the standby and its state are read at one snapshot, and the source at that state's checkpoint. Both may be in use.
  P2  Rows are compared by their number and their hash, which do not depend on the hash partitioning.
 """
-from __future__ import annotations
-
 import datetime
 import time
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from kudu_storage.admin.internal_tables import STATE_TABLE
 from kudu_storage.admin.soft_deletion import is_soft_deleted, warn_if_soft_deleted
@@ -35,10 +33,8 @@ from kudu_storage.errors import (
     KuduNotSupported,
 )
 from kudu_storage.table.row_digest import RowDigest
-
-if TYPE_CHECKING:
-    from kudu_storage.client.client import Client
-    from kudu_storage.client.table import Table
+lazy from kudu_storage.client.client import Client
+lazy from kudu_storage.client.table import Table
 
 _LOOK_EVERY_S: Final = 0.05     # half of a copy's pause between rounds
 
@@ -57,7 +53,7 @@ class Comparison:
 class _Side:
     """One of the tables, and the hybrid time at which it is read."""
 
-    client: Client
+    client: "Client"
     snapshot: Snapshot
     timestamp: int
 

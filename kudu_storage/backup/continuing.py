@@ -1,10 +1,7 @@
 """What is needed to continue from a backup: its checkpoint, and enough of the table's history."""
-from __future__ import annotations
-
 import asyncio
 import datetime
 import os
-from typing import TYPE_CHECKING
 
 from kudu_storage.backup import layout
 from kudu_storage.backup.chains import Backups, StoredBackup, backups_in
@@ -21,9 +18,7 @@ from kudu_storage.errors import CheckpointExpired, KuduInvalidArgument, NotFound
 from kudu_storage.fs.files.key_providers import provider_of
 from kudu_storage.fs.object_stores.paths import Location, root_of
 from kudu_storage.schema.schema import Schema
-
-if TYPE_CHECKING:
-    from kudu_storage.client.table import Table
+lazy from kudu_storage.client.table import Table
 
 
 def backup_checkpoint(directory: str | os.PathLike[str], table_name: str | None = None, *,

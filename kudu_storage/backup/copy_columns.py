@@ -1,6 +1,4 @@
 """Which column of a copy stands for which of its source, and the alterations that keep them in step. Pure."""
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import Any

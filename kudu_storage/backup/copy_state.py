@@ -7,14 +7,12 @@ either the old run stops, or the new one sees its state.
 A run that creates its target first announces that in a row of generation 0, whose key is the target's name. If it is
 killed before it has stored a state, the next run recognizes the table by that row.
 """
-from __future__ import annotations
-
 import json
 import logging
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import asdict, dataclass, field, replace
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage.admin.internal_tables import STATE_TABLE
@@ -36,11 +34,9 @@ from kudu_storage.errors import (
 from kudu_storage.schema.schema import ColumnSchema, Schema
 from kudu_storage.schema.types import BY_NAME
 from kudu_storage.table.result import ScanResult
-
-if TYPE_CHECKING:
-    from kudu_storage.client.client import Client
-    from kudu_storage.client.cluster.tables import TableInfo
-    from kudu_storage.client.table import Table
+lazy from kudu_storage.client.client import Client
+lazy from kudu_storage.client.cluster.tables import TableInfo
+lazy from kudu_storage.client.table import Table
 
 # The state grows with the source's tablets, and only one row is written atomically, so it is spread over several cells.
 _CELL_BYTES: Final = 64_000

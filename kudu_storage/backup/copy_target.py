@@ -1,9 +1,7 @@
 """Checks that the target of `table copy --follow` still has all that was copied into it."""
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from kudu_storage.admin.soft_deletion import require_live_target
 from kudu_storage.changes.rounds import WHY_DIVERGED
@@ -11,10 +9,8 @@ from kudu_storage.client.cluster.change_watch import ChangeWatch
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.common.opid import AppliedPoint
 from kudu_storage.errors import HistoryDiverged
-
-if TYPE_CHECKING:
-    from kudu_storage.client.cluster.cluster import Cluster
-    from kudu_storage.client.cluster.tables import TableInfo
+lazy from kudu_storage.client.cluster.cluster import Cluster
+lazy from kudu_storage.client.cluster.tables import TableInfo
 
 COPY_AGAIN: Final = "a copy to another --dst_table, and drop this one when that is complete"
 

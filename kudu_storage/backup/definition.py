@@ -1,9 +1,7 @@
 """A table without its rows: its columns, properties and tablets. Reads one from a cluster, and creates one like it."""
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from kudu_storage.admin.alterations import settable_configs
 from kudu_storage.admin.placement import PlacedTablet, tablets_of
@@ -16,12 +14,10 @@ from kudu_storage.client.cluster.tables import TableInfo
 from kudu_storage.protos import pb
 from kudu_storage.schema.partition import Partition
 from kudu_storage.schema.schema import Schema
-
-if TYPE_CHECKING:
-    from kudu_storage.changes.checkpoints import Bounds
-    from kudu_storage.client.client import Client
-    from kudu_storage.client.cluster.cluster import Cluster
-    from kudu_storage.client.table import Table
+lazy from kudu_storage.changes.checkpoints import Bounds
+lazy from kudu_storage.client.client import Client
+lazy from kudu_storage.client.cluster.cluster import Cluster
+lazy from kudu_storage.client.table import Table
 
 Step = pb.AlterTableRequestPB.Step
 _RANGES_PER_ALTERATION: Final = 16

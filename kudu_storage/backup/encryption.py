@@ -4,8 +4,6 @@
  K2  The manifest has a checksum that needs no key, and an HMAC that does. So a corrupt one is told from a wrong key,
      which a KMS does not report.
 """
-from __future__ import annotations
-
 import base64
 import hmac
 import io

@@ -7,8 +7,6 @@
      Kudu's job take no lock, so such a backup may continue a chain that would go.
  X5  Nothing is deleted if a backup is there twice. The table's directory was copied, perhaps to preserve it.
 """
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from itertools import pairwise

@@ -16,14 +16,12 @@
      that it has taken over, and ends the run. A paused policy keeps ranges at least as long as the source's. It has
      no `keep` while that would drop ranges which the source holds without an active policy.
 """
-from __future__ import annotations
-
 import datetime
 import logging
 import threading
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from kudu_storage._native.columns.arrow import ArrowStream
 from kudu_storage._native.columns.block import ColumnBlock
@@ -59,13 +57,11 @@ from kudu_storage.protos import pb
 from kudu_storage.schema.coverage import ranges_overlap
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.wire_conditions import VERSION_COLUMN
-
-if TYPE_CHECKING:
-    from kudu_storage.changes.checkpoints import Bounds
-    from kudu_storage.changes.events import Event
-    from kudu_storage.client.client import Client
-    from kudu_storage.client.cluster.tables import TableInfo
-    from kudu_storage.client.table import Table
+lazy from kudu_storage.changes.checkpoints import Bounds
+lazy from kudu_storage.changes.events import Event
+lazy from kudu_storage.client.client import Client
+lazy from kudu_storage.client.cluster.tables import TableInfo
+lazy from kudu_storage.client.table import Table
 
 # The errors that another attempt would only repeat.
 _FINAL: Final = frozenset({statuses.NOT_FOUND, statuses.NOT_SUPPORTED, statuses.INVALID_ARGUMENT, statuses.CORRUPTION,

@@ -3,8 +3,6 @@
 One has a magic number, the size of a chunk, and the CRC-32 of each chunk, all big-endian.
 Source: Hadoop's ChecksumFileSystem.java.
 """
-from __future__ import annotations
-
 import struct
 import zlib
 from typing import Final

@@ -1,6 +1,4 @@
 """Lists and verifies the backups in a directory. It needs no cluster."""
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass

@@ -3,10 +3,11 @@
 A date keeps its year, month and day, so its number of days since 1970 moves by up to ten. Spark calls this rebasing.
 The arguments and results are pyarrow arrays of dates.
 """
-from __future__ import annotations
-
 import datetime
 from typing import Any, Final
+
+lazy import pyarrow
+lazy from pyarrow import compute
 
 
 def _days(year: int, month: int, day: int) -> int:
@@ -37,9 +38,6 @@ def from_julian(dates: Any) -> Any:
 
 
 def _moved(dates: Any, spans: tuple[tuple[int, int, int], ...]) -> Any:
-    import pyarrow
-    from pyarrow import compute
-
     days = moved = dates.view(pyarrow.int32())
     extremes = compute.min_max(days).as_py()
     for first, end, added in spans:

@@ -7,8 +7,6 @@
 
 Spark takes every file whose name begins with neither a dot nor an underscore for a part.
 """
-from __future__ import annotations
-
 import datetime
 import re
 from typing import Final

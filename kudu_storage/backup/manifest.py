@@ -4,8 +4,6 @@ It is a JSON object, which holds the manifest proper and the CRC-32C of its cano
 nor reads it. The applied points and the files' SHA-256 digests have keys and checksums of their own, because earlier
 releases reject a manifest with more fields. An encrypted backup seals the object (backup/encryption.K1).
 """
-from __future__ import annotations
-
 import hashlib
 import json
 from collections.abc import Mapping

@@ -3,8 +3,6 @@
 Kudu's restore job rejects a field that it does not know, so whatever else a backup records is in its manifest.
 Source: java/kudu-backup-common (backup.proto, TableMetadata.scala).
 """
-from __future__ import annotations
-
 import base64
 import datetime
 import json

@@ -2,8 +2,6 @@
 
 A part has the table's columns in order. In an incremental backup, a last column says what to do with each row.
 """
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress

@@ -4,8 +4,6 @@
      before they are read.
  P2  All backups of a chain are encrypted under one cluster key, or none is.
 """
-from __future__ import annotations
-
 import logging
 from collections.abc import Mapping, Sequence
 from contextlib import suppress

@@ -1,6 +1,4 @@
 """Keeps a backup from taking rows out of their encryption unasked."""
-from __future__ import annotations
-
 from typing import Final
 
 from kudu_storage.admin.single_server import SingleServer

@@ -2,13 +2,13 @@
 
 Columns and tablets are matched by ID, since a name or a range may have been dropped and added again.
 """
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from itertools import islice
 from typing import Any, Final
+
+lazy from pyarrow import compute
 
 from kudu_storage.backup.chains import StoredBackup
 from kudu_storage.backup.parts import DELETE, UPSERT, arrow_schema, read_part
@@ -99,8 +99,6 @@ class Replay:
                 yield columns
 
     def _rows_of_part(self, backup: StoredBackup, part: Location, action: int) -> Iterator[list[Any]]:
-        from pyarrow import compute
-
         schema = backup.metadata.definition.table.schema
         for number, columns in enumerate(read_part(part, schema, backup.key, incremental=backup.is_incremental)):
             if number == 0 and not self._is_of_remaining_tablet(backup, columns):

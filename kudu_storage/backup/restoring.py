@@ -4,15 +4,13 @@
      Masters recognize that name, so that it gives no user more privileges than the final one (privileges/policy.P5).
  E2  A restore that fails drops that table, unless it has all rows. The next restore to that name drops what is left.
 """
-from __future__ import annotations
-
 import datetime
 import logging
 import os
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from kudu_storage.admin.internal_tables import temporary_name
 from kudu_storage.admin.policy_copy import carry_policy, carry_version_column
@@ -31,12 +29,10 @@ from kudu_storage.fs.files.key_providers import provider_of
 from kudu_storage.fs.object_stores.paths import Location, root_of
 from kudu_storage.process.extras import import_pyarrow
 from kudu_storage.protos import pb
-
-if TYPE_CHECKING:
-    from kudu_storage.client.client import Client
-    from kudu_storage.client.cluster.cluster import Cluster
-    from kudu_storage.client.cluster.tables import TableInfo
-    from kudu_storage.client.table import Table
+lazy from kudu_storage.client.client import Client
+lazy from kudu_storage.client.cluster.cluster import Cluster
+lazy from kudu_storage.client.cluster.tables import TableInfo
+lazy from kudu_storage.client.table import Table
 
 _CLEAN_UP_S: Final = 10.0
 _log = logging.getLogger(__name__)

@@ -1,15 +1,10 @@
 """Counts rows for a caller that shows progress, and writes rows that must all be accepted."""
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
 
 from kudu_storage.client.arrow_writes import Connected, write_frame
 from kudu_storage.client.cluster import statuses
-
-if TYPE_CHECKING:
-    from kudu_storage.client.cluster.tables import TableInfo
+lazy from kudu_storage.client.cluster.tables import TableInfo
 
 Progress = Callable[[int], object]
 

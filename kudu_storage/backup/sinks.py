@@ -1,6 +1,4 @@
 """Where the bytes of a part go. A sink has a pyarrow `stream`, and computes the checksums of what is stored."""
-from __future__ import annotations
-
 import os
 from contextlib import ExitStack
 from pathlib import Path

@@ -7,13 +7,10 @@
  B3  A range that the table's range policy drops meanwhile leaves the snapshot. A new attempt would lack it too, and one
      that takes longer than the policy's period would never succeed. Any other drop discards the backup.
 """
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING
 
 from kudu_storage.admin.ranges.planner import Planner
 from kudu_storage.admin.ranges.policy import KEEP, parse_policy, policy_configs
@@ -27,11 +24,9 @@ from kudu_storage.client.cluster.table_scan import hear_from_leaders
 from kudu_storage.client.cluster.tablet_scan import ScanSpec
 from kudu_storage.common.hybrid_time import to_micros
 from kudu_storage.schema.schema import Schema
-
-if TYPE_CHECKING:
-    from kudu_storage.client.cluster.cluster import Cluster
-    from kudu_storage.client.cluster.tables import TableInfo
-    from kudu_storage.client.cluster.tablets import Tablet
+lazy from kudu_storage.client.cluster.cluster import Cluster
+lazy from kudu_storage.client.cluster.tables import TableInfo
+lazy from kudu_storage.client.cluster.tablets import Tablet
 
 _log = logging.getLogger(__name__)
 
@@ -40,10 +35,10 @@ _log = logging.getLogger(__name__)
 class Snapshot:
     """A table at one time."""
 
-    cluster: Cluster
+    cluster: "Cluster"
     definition: Definition
     schema_version: int         # read before the definition
-    tablets: Sequence[Tablet]
+    tablets: "Sequence[Tablet]"
     to_ms: int
     timeout_s: float
 

@@ -5,8 +5,6 @@
  S2  One process at a time changes a table's backups in a directory. It removes what a killed one has left.
  S3  A backup is deleted by the reverse rename, so no reader sees a part of it.
 """
-from __future__ import annotations
-
 import errno
 import fcntl
 import os

@@ -8,8 +8,6 @@
  U4  Another process cannot tell whether a writer is alive. It removes a marked directory only after a day without a new
      file. A writer that is slower than that fails at U1.
 """
-from __future__ import annotations
-
 import time
 import uuid
 from collections.abc import Mapping

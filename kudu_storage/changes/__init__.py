@@ -8,8 +8,6 @@
 
 This package holds what the streams of a cluster's table and of an embedded tablet share. Opens nothing.
 """
-from __future__ import annotations
-
 from kudu_storage.changes.checkpoints import Checkpoint
 from kudu_storage.changes.events import Deleted, Event, RangeAdded, RangeDropped, SchemaChanged, Upserted
 from kudu_storage.changes.iterator import ChangeStream

@@ -5,8 +5,6 @@
 The checksum of zlib covers the position, which repeats the timestamp. A checkpoint holds the table's schema and range
 bounds, but no rows and no credentials.
 """
-from __future__ import annotations
-
 import base64
 import datetime
 import json

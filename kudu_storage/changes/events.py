@@ -1,6 +1,4 @@
 """The events of a change stream, apart from its checkpoints. Pure."""
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any

@@ -1,6 +1,4 @@
 """The iterator that `changes()` returns, for sources whose methods block."""
-from __future__ import annotations
-
 import math
 import threading
 from concurrent import futures  # Its ThreadPoolExecutor cannot be imported after the main thread has ended.

@@ -1,6 +1,4 @@
 """The events of a change stream as JSON lines, with values as `table export` writes them. Pure."""
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Iterator
 

@@ -16,8 +16,6 @@ again.
  N6  A catalog that was restored or rebuilt may lack tablets that were not dropped. So before a round, the caller
      also asks why tablets are gone.
 """
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Mapping
 from dataclasses import dataclass, replace

@@ -1,6 +1,4 @@
 """`kudu-storage archive ...`: the commands of a repository. The work is in kudu_storage.archive."""
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import json
@@ -8,7 +6,6 @@ import os
 import sys
 from collections.abc import Iterable, Iterator
 from datetime import datetime
-from typing import TYPE_CHECKING
 
 import click
 
@@ -21,10 +18,10 @@ from kudu_storage.cli.units import Age
 from kudu_storage.common.report_text import counted
 from kudu_storage.common.sizes import size_text
 from kudu_storage.errors import LossNotAccepted, NotFound
-
-if TYPE_CHECKING:
-    from kudu_storage.archive import BranchInfo
-    from kudu_storage.replay.rebuilding import RebuildProgress
+lazy from kudu_storage.archive import BranchInfo, list_backups
+lazy from kudu_storage.fs.object_stores.paths import address_of, for_commands
+lazy from kudu_storage.replay.rebuilding import RebuildProgress
+lazy from kudu_storage.wal.way_out import command
 
 _QUIET = click.option("--quiet", is_flag=True, help="Print only errors and warnings.")
 _BRANCH = click.option("--branch", metavar="ID", help="Branch to use instead of the current one, as `list` shows it.")
@@ -77,8 +74,6 @@ def backup(directory: str, location: str, name: str | None, fs_data_dirs: str, f
 @with_keys
 def list_(location: str, name: str | None, report: str, old_keys: list[bytes]) -> None:
     """Show the backups, the times that can be restored, and any gaps or forks."""
-    from kudu_storage.archive import list_backups
-
     branches = list_backups(location, name, key=given_provider(), old_keys=old_keys)
     if report == "json":
         click.echo(json.dumps([dataclasses.asdict(branch) for branch in branches], default=_time))
@@ -261,9 +256,6 @@ def delete(location: str, name: str, dry_run: bool, old_keys: list[bytes]) -> No
 @contextlib.contextmanager
 def _advising_to_accept(location: str) -> Iterator[None]:
     """Let a restore that is refused for its losses name the command that accepts them."""
-    from kudu_storage.fs.object_stores.paths import address_of, for_commands
-    from kudu_storage.wal.way_out import command
-
     try:
         yield
     except LossNotAccepted as error:

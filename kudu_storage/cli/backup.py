@@ -1,8 +1,5 @@
 """`kudu-storage backup`: an online backup of an embedded log or of the tablets in a directory."""
-from __future__ import annotations
-
 import contextlib
-from typing import TYPE_CHECKING
 
 import click
 
@@ -10,9 +7,9 @@ from kudu_storage.cli.flags import FlagCommand
 from kudu_storage.cli.keys import given_provider, with_keys
 from kudu_storage.cli.progress import StatusLine
 from kudu_storage.common.limits import MIB
-
-if TYPE_CHECKING:
-    from kudu_storage.common.backup_results import BackupProgress
+lazy from kudu_storage.common.backup_results import BackupProgress
+lazy from kudu_storage.embedded.backup.directory import back_up
+lazy from kudu_storage.fs.roots import server_roots
 
 
 @click.command(cls=FlagCommand)
@@ -36,9 +33,6 @@ def backup(directory: str, out: str, tables: tuple[str, ...], fs_data_dirs: str,
     For dated backups, also at a URL, use `kudu-storage archive backup`. For the tables of a cluster, use
     `kudu-storage table backup`.
     """
-    from kudu_storage.embedded.backup.directory import back_up
-    from kudu_storage.fs.roots import server_roots
-
     with contextlib.closing(BackupLine(quiet=quiet)) as line:
         result = back_up(server_roots(directory, fs_data_dirs, fs_metadata_dir), out, tables or None, given_provider(),
                          line)

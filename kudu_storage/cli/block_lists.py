@@ -1,6 +1,4 @@
 """Lists blocks by tablet, as the real tool prints them. Reads superblocks, but not the blocks themselves."""
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -13,6 +11,7 @@ from kudu_storage.fs.file_system import superblock_paths
 from kudu_storage.fs.roots import ServerRoots
 from kudu_storage.fs.superblock import Superblock, read_superblock
 from kudu_storage.schema.cell_text import column_text
+lazy from kudu_storage.cli.table import human_bytes
 
 
 # -- local_replica dump block_ids --------------------------------------------------------------------------------------
@@ -53,8 +52,6 @@ class _Sizes:
             self.others[kind] += size
 
     def rows(self, *place: str) -> Iterator[tuple[str, ...]]:
-        from kudu_storage.cli.table import human_bytes
-
         shown = [(f"c{column_id} ({name})", size) for (column_id, name), size in sorted(self.columns.items())]
         shown += ((_OTHER_KINDS[kind], size) for kind, size in self.others.items())
         for name, size in (*shown, ("*", sum(size for _, size in shown))):

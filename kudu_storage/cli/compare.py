@@ -3,11 +3,9 @@
 Exit codes: 0 if all replicas were compared and are equal, 1 if they differ or one cannot be compared, 2 for usage
 errors.
 """
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator, Sequence
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import click
 
@@ -16,11 +14,11 @@ from kudu_storage.cli.hybrid_time import HybridTime
 from kudu_storage.cli.keys import with_keys
 from kudu_storage.cli.progress import ProgressLine, StatusLine
 from kudu_storage.cli.roots import with_history_age
-
-if TYPE_CHECKING:
-    from kudu_storage.replay.comparison import ComparedReplica, Comparison
-    from kudu_storage.replay.row_differences import Cells, Difference
-    from kudu_storage.schema.schema import ColumnSchema
+lazy from kudu_storage.cli.output import ByteExactOutput
+lazy from kudu_storage.replay.comparison import ComparedReplica, Comparison, compare_replicas
+lazy from kudu_storage.replay.row_differences import Cells, Difference
+lazy from kudu_storage.schema.cell_text import debug_text
+lazy from kudu_storage.schema.schema import ColumnSchema
 
 _CELL_CHARACTERS_MAX: Final = 100
 
@@ -44,9 +42,6 @@ def compare(folders: tuple[str, ...], tablet: str | None, at: int | None, histor
     replicas are listed and left out. Consecutive differing rows are reported as one range, of at most 1000 rows. The
     checksums are those of `cluster ksck --checksum_scan`.
     """
-    from kudu_storage.cli.output import ByteExactOutput
-    from kudu_storage.replay.comparison import compare_replicas
-
     if len(folders) < 2:
         raise click.UsageError("specify the directories of at least two replicas")
     lines = _Lines(quiet=quiet)
@@ -144,8 +139,6 @@ def _keys(columns: Sequence[ColumnSchema]) -> list[int]:
 
 
 def _cells_text(columns: Sequence[ColumnSchema], cells: Cells, places: Sequence[int]) -> str:
-    from kudu_storage.schema.cell_text import debug_text
-
     texts = [(columns[i].name, debug_text(columns[i], cells[i])) for i in places]
     return ", ".join(f"{name}={text[:_CELL_CHARACTERS_MAX]}{'...' if len(text) > _CELL_CHARACTERS_MAX else ''}"
                      for name, text in texts)

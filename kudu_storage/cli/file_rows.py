@@ -1,22 +1,18 @@
 """The options and reports of commands that import a row file, or dry-run an import."""
-from __future__ import annotations
-
 import shlex
 import sys
 from collections.abc import Callable
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import click
 
 from kudu_storage.cli.progress import ProgressLine
-
-if TYPE_CHECKING:
-    from kudu_storage.errors import KuduStorageError
-    from kudu_storage.row_files.options import ReadOptions
-    from kudu_storage.row_files.rows import Progress
-    from kudu_storage.row_files.trial import TrialTarget
-    from kudu_storage.schema.schema import Schema
+lazy from kudu_storage.errors import KuduStorageError, RowFileError
+lazy from kudu_storage.row_files.options import ReadOptions
+lazy from kudu_storage.row_files.rows import Progress, open_rows
+lazy from kudu_storage.row_files.trial import TrialTarget, try_rows
+lazy from kudu_storage.schema.schema import Schema
 
 _TAB: Final = "\t"
 _SEPARATORS: Final = {"tab": _TAB, "\\t": _TAB, "space": " "}
@@ -67,8 +63,6 @@ def with_read_options[Command: Callable[..., Any]](command: Command) -> Command:
 
 def read_options(given: dict[str, Any], *, errors_max: int) -> ReadOptions:
     """Convert the values of with_read_options(), except `format`. Raises BadParameter, InvalidArgument."""
-    from kudu_storage.row_files.options import ReadOptions
-
     values = dict(given)
     values["separator"] = _SEPARATORS.get(values["separator"], values["separator"])
     if (header := values["header"]) is not None:
@@ -96,8 +90,6 @@ def _columns(given: tuple[str, ...], *, has_names: bool) -> dict[str, str | None
 
 def in_flags(error: KuduStorageError) -> KuduStorageError:
     """Return the error with command-line option names in place of Python's."""
-    from kudu_storage.errors import RowFileError
-
     if isinstance(error, RowFileError) and error.choices:
         error.advice = ", or ".join(f"{_flags(error.option, choice.value)}{choice.meaning and f' if {choice.meaning}'}"
                                    for choice in error.choices)
@@ -120,10 +112,6 @@ def show_reading(path: Path, table: Schema, format: Any, options: ReadOptions, *
 
     Raises RowFileError, with the command's option names, if the file cannot be opened for the table.
     """
-    from kudu_storage.errors import RowFileError
-    from kudu_storage.row_files.rows import open_rows
-    from kudu_storage.row_files.trial import try_rows
-
     line = ProgressLine(path.name, quiet=quiet)
 
     def show(progress: Progress) -> None:

@@ -1,10 +1,10 @@
 """Kudu's flag spelling on top of click: `-print_entries=pb` and `--print_entries pb` mean the same, and so do `-json`
 and `--json=true`, `-nojson` and `--json=false`."""
-from __future__ import annotations
-
 import re
 
 import click
+
+lazy from kudu_storage.cli.left_out import explanation
 
 ARGUMENTS = "kudu_storage.arguments"      # the key in `Context.meta` of a command's arguments as they were given
 _GFLAG = re.compile(r"-([A-Za-z][A-Za-z0-9_]+)(=.*)?\Z", re.DOTALL)
@@ -64,8 +64,6 @@ class FlagGroup(click.Group):
         try:
             return super().resolve_command(ctx, args)
         except click.UsageError:
-            from kudu_storage.cli.left_out import explanation
-
             said = explanation([*_groups_of(ctx), args[0]])
             if said is None:
                 raise

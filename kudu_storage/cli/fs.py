@@ -3,12 +3,11 @@
 `format`, `erase`, `update_dirs`, `rotate_key` and `check --repair` write. All others are read-only, and work beside a
 running server. Exit codes: 0 for success, 1 if a fatal problem was found, 2 for usage errors.
 """
-from __future__ import annotations
-
 import os
 import sys
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
+lazy import json
 
 import click
 
@@ -18,10 +17,25 @@ from kudu_storage.cli.roots import find_roots, with_roots
 from kudu_storage.cli.table import FORMATS
 from kudu_storage.cli.unsafe import announce, with_dry_run
 from kudu_storage.fs.files.presence import is_dir
-
-if TYPE_CHECKING:
-    from kudu_storage.errors import KuduStorageError
-    from kudu_storage.fs.blocks import BlockManager
+lazy from kudu_storage.cli.block_lists import ListFilter, list_rows, parse_fields
+lazy from kudu_storage.cli.output import ByteExactOutput
+lazy from kudu_storage.cli.table import table_text
+lazy from kudu_storage.embedded.shared.status import ask_owner, status_lines
+lazy from kudu_storage.errors import KuduStorageError, NoSuchBlock
+lazy from kudu_storage.fs import Disk, erasure
+lazy from kudu_storage.fs.blocks import BlockManager, open_block_manager
+lazy from kudu_storage.fs.extension import add_data_directories, leave_lost_directories, plan_update
+lazy from kudu_storage.fs.file_system import all_roots, check_file_system, format_file_system, server_instance
+lazy from kudu_storage.fs.files.key_providers import DefaultProvider
+lazy from kudu_storage.fs.files.layout import WALS
+lazy from kudu_storage.fs.tenancy import open_tenant
+lazy from kudu_storage.keys import rotation
+lazy from kudu_storage.protos.text import debug_string
+lazy from kudu_storage.replay.flush_evidence import outdated_superblocks
+lazy from kudu_storage.tablet.cfile.block_source import BlockSource, open_column_file
+lazy from kudu_storage.tablet.cfile.dump import header_and_footer, value_texts
+lazy from kudu_storage.wal.log_directory import LogDirectory
+lazy from kudu_storage.wal.shared.participants import status_of
 
 _CHUNK_BYTES = 1 << 20
 _OWNER_TIMEOUT_S = 2.0
@@ -40,8 +54,6 @@ def fs() -> None:
 def format_(directory: str | None, fs_wal_dir: str, fs_data_dirs: str, fs_metadata_dir: str, uuid: str | None,
             block_manager: str) -> None:
     """Format a new file system in empty directories. Missing directories are created."""
-    from kudu_storage.fs.file_system import format_file_system
-
     roots = find_roots(directory, fs_wal_dir, fs_data_dirs, fs_metadata_dir, to_write=True, unlock=False)
     format_file_system(roots, uuid=uuid, block_manager=block_manager, key=new_server_key())
 
@@ -57,10 +69,6 @@ def erase_(directory: str | None, fs_wal_dir: str, fs_data_dirs: str, fs_metadat
     The server then starts with a new UUID, and its replicas are re-replicated. First check with `cluster doctor` that
     all tablets have a majority without it. If the command is interrupted, run it again.
     """
-    from kudu_storage.fs import Disk, erasure
-    from kudu_storage.fs.files.layout import WALS
-    from kudu_storage.wal.log_directory import LogDirectory
-
     if directory is not None:       # It could be only one of a running server's directories.
         raise click.UsageError("give the server's --fs_wal_dir, --fs_data_dirs and --fs_metadata_dir instead of DIR")
     roots = find_roots(directory, fs_wal_dir, fs_data_dirs, fs_metadata_dir, to_write=True, unlock=False)
@@ -85,9 +93,6 @@ def rotate_key(directory: str | None, fs_wal_dir: str, fs_data_dirs: str, fs_met
     With the --new_* options, another cluster key or provider protects it from then on. If the command is interrupted,
     run it again: the directories may not open until it has finished.
     """
-    from kudu_storage.fs.files.key_providers import DefaultProvider
-    from kudu_storage.keys import rotation
-
     roots = find_roots(directory, fs_wal_dir, fs_data_dirs, fs_metadata_dir, to_write=True, unlock=False)
     new = take_provider(new_key, "new_") or given_provider()
     if new is None or isinstance(new, DefaultProvider):     # The directories may keep it without naming it.
@@ -106,9 +111,6 @@ def rotate_key(directory: str | None, fs_wal_dir: str, fs_data_dirs: str, fs_met
 def update_dirs(directory: str | None, fs_wal_dir: str, fs_data_dirs: str, fs_metadata_dir: str, force: bool,
                 dry_run: bool) -> None:
     """Add, remove or replace data directories. Stop the server first, and list every directory that it should use."""
-    from kudu_storage.fs.extension import add_data_directories, leave_lost_directories, plan_update
-    from kudu_storage.fs.tenancy import open_tenant
-
     roots = find_roots(directory, fs_wal_dir, fs_data_dirs, fs_metadata_dir, to_write=True)
     new, endangered = plan_update(roots, force=force)
     sentences = [f"Adding {root}." for root in new if dry_run] + [
@@ -131,11 +133,6 @@ def owner(directory: str, form: str) -> None:
 
     Exits with 1 if a tablet's owner does not respond within two seconds, or if a stopped process holds a log's lock.
     """
-    import json
-
-    from kudu_storage.embedded.shared.status import ask_owner, status_lines
-    from kudu_storage.wal.shared.participants import status_of
-
     if (log := status_of(directory)).processes:
         click.echo(json.dumps(log.to_json(), indent=2) if form == "json" else "\n".join(log.lines()))
         sys.exit(1 if log.is_held_up else 0)
@@ -160,10 +157,6 @@ def check(directory: str | None, fs_wal_dir: str, fs_data_dirs: str, fs_metadata
     corrupt records that no tablet needs. It deletes nothing if it finds a log without a superblock, an unreadable or
     outdated superblock, missing blocks, an unreadable data file, or another root that may need the blocks.
     """
-    from kudu_storage.cli.output import ByteExactOutput
-    from kudu_storage.fs.file_system import check_file_system
-    from kudu_storage.replay.flush_evidence import outdated_superblocks
-
     roots = find_roots(directory, fs_wal_dir, fs_data_dirs, fs_metadata_dir, to_write=repair)
     report = check_file_system(roots, repair=repair, force=force, doubts_of_logs=outdated_superblocks)
     ByteExactOutput().write(report.text())
@@ -198,10 +191,6 @@ def list_(directory: str | None, fs_wal_dir: str, fs_data_dirs: str, fs_metadata
           table_name: str, table_id: str, tablet_id: str, rowset_id: int, column_id: int, block_id: int, form: str,
           block_manager: str) -> None:
     """List tablets, rowsets and blocks."""
-    from kudu_storage.cli.block_lists import ListFilter, list_rows, parse_fields
-    from kudu_storage.cli.output import ByteExactOutput
-    from kudu_storage.cli.table import table_text
-
     fields = parse_fields(columns)
     roots = find_roots(directory, fs_wal_dir, fs_data_dirs, fs_metadata_dir)
     troubles: list[KuduStorageError] = []
@@ -221,10 +210,6 @@ def list_(directory: str | None, fs_wal_dir: str, fs_data_dirs: str, fs_metadata
 def locate_block(block_ids: str, directory: str | None, fs_wal_dir: str, fs_data_dirs: str, fs_metadata_dir: str,
                  form: str) -> None:
     """Print the path of the file that holds each block."""
-    from kudu_storage.cli.output import ByteExactOutput
-    from kudu_storage.cli.table import table_text
-    from kudu_storage.fs.blocks import open_block_manager
-
     wanted = [text for text in block_ids.split(",") if text]
     if not wanted:
         raise click.UsageError("at least one block id is required")
@@ -235,8 +220,6 @@ def locate_block(block_ids: str, directory: str | None, fs_wal_dir: str, fs_data
 
 
 def _path_of(blocks: BlockManager, block_id: str) -> str:
-    from kudu_storage.errors import NoSuchBlock
-
     if not block_id.isdecimal() or len(block_id) > 20 or int(block_id) >= 2**64:
         return "not an integer"
     try:
@@ -256,8 +239,6 @@ def dump() -> None:
 @with_roots
 def dump_uuid(directory: str | None, fs_wal_dir: str, fs_data_dirs: str, fs_metadata_dir: str) -> None:
     """Print the server's UUID."""
-    from kudu_storage.fs.file_system import server_instance
-
     click.echo(server_instance(find_roots(directory, fs_wal_dir, fs_data_dirs, fs_metadata_dir, unlock=False)).uuid)
 
 
@@ -265,9 +246,6 @@ def dump_uuid(directory: str | None, fs_wal_dir: str, fs_data_dirs: str, fs_meta
 @with_roots
 def dump_tree(directory: str | None, fs_wal_dir: str, fs_data_dirs: str, fs_metadata_dir: str) -> None:
     """Print the directories and files under all file system roots, sorted."""
-    from kudu_storage.cli.output import ByteExactOutput
-    from kudu_storage.fs.file_system import all_roots
-
     out = ByteExactOutput()
     for root in all_roots(find_roots(directory, fs_wal_dir, fs_data_dirs, fs_metadata_dir, unlock=False)):
         out.write(f"File-System Root: {root}\n")
@@ -295,12 +273,6 @@ def _print_tree(out: Any, prefix: str, directory: Path) -> None:
 def dump_cfile(block_id: int, directory: str | None, fs_wal_dir: str, fs_data_dirs: str, fs_metadata_dir: str,
                print_meta: bool, print_rows: bool, block_manager: str) -> None:
     """Print the header, footer and values of a CFile (column file)."""
-    from kudu_storage.cli.output import ByteExactOutput
-    from kudu_storage.fs.blocks import open_block_manager
-    from kudu_storage.protos.text import debug_string
-    from kudu_storage.tablet.cfile.block_source import BlockSource, open_column_file
-    from kudu_storage.tablet.cfile.dump import header_and_footer, value_texts
-
     roots = find_roots(directory, fs_wal_dir, fs_data_dirs, fs_metadata_dir)
     out = ByteExactOutput()
     with open_block_manager(roots.data_roots, read_only=True) as manager, manager.open_block(block_id) as block:
@@ -320,8 +292,6 @@ def dump_cfile(block_id: int, directory: str | None, fs_wal_dir: str, fs_data_di
 def dump_block(block_id: int, directory: str | None, fs_wal_dir: str, fs_data_dirs: str, fs_metadata_dir: str,
                block_manager: str) -> None:
     """Write the raw bytes of a block to standard output."""
-    from kudu_storage.fs.blocks import open_block_manager
-
     roots = find_roots(directory, fs_wal_dir, fs_data_dirs, fs_metadata_dir)
     with open_block_manager(roots.data_roots, read_only=True) as manager, manager.open_block(block_id) as block:
         sys.stdout.flush()

@@ -1,6 +1,4 @@
 """Parses times on the command line: hybrid-time integers, dates and times, and ages."""
-from __future__ import annotations
-
 import re
 from typing import Final, NamedTuple
 

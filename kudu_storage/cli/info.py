@@ -1,6 +1,4 @@
 """`kudu-storage info`: what is installed and which engines are in use, for bug reports. Reads no user file."""
-from __future__ import annotations
-
 import json
 import platform
 import re
@@ -9,6 +7,12 @@ from importlib import metadata
 from typing import Any
 
 import click
+lazy from google.protobuf.internal import api_implementation
+
+lazy from kudu_storage._native.base import crc32c
+lazy from kudu_storage._native.base.build_info import build_info
+lazy from kudu_storage._native.encoding import lz4
+lazy from kudu_storage.common.version import __version__
 
 # The CPU features that determine the choice of engines.
 _CPU_FEATURES = ("sse4_2", "pclmulqdq", "vpclmulqdq", "avx2", "avx512f", "crc32", "pmull")
@@ -34,13 +38,6 @@ def info(form: str) -> None:
 
 def collect() -> dict[str, Any]:
     """Return the facts by name, in the order in which they are printed."""
-    from google.protobuf.internal import api_implementation
-
-    from kudu_storage._native.base import crc32c
-    from kudu_storage._native.base.build_info import build_info
-    from kudu_storage._native.encoding import lz4
-    from kudu_storage.common.version import __version__
-
     return {
         "version": __version__,
         "build": build_info(),

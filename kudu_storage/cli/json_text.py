@@ -1,6 +1,4 @@
 """Formats JSON, either indented as the real tool prints it, or compact for programs. Pure."""
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,15 +1,23 @@
 """The options with which offline commands get the key of encrypted directories. They have the servers' names."""
-from __future__ import annotations
-
 import functools
 import os
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Final, cast
+from typing import Any, Final, cast
 
 import click
 
-if TYPE_CHECKING:
-    from kudu_storage.fs.files.key_providers import KeyProvider, WrappedKey
+lazy from kudu_storage.errors import KuduStorageError, MissingKey
+lazy from kudu_storage.fs.files.key_providers import (
+    DEFAULT_PROVIDER_WARNING,
+    DefaultProvider,
+    KeyProvider,
+    UnnamedProvider,
+    WrappedKey,
+)
+lazy from kudu_storage.fs.files.server_keys import offered, unlock
+lazy from kudu_storage.keys import read_key_file
+lazy from kudu_storage.keys.options import KeyOptions
+lazy from kudu_storage.wal.reader import list_segments, open_segment
 
 _PROVIDER: Final = "kudu_storage.key_provider"      # in the context's `meta`
 _KMS_KEY_NAME: Final = "kudu_cluster_key"
@@ -43,9 +51,6 @@ def take_provider(arguments: dict[str, Any], prefix: str = "") -> KeyProvider | 
             raise click.UsageError(f"--{prefix}{name} must not be empty")
     if "encryption_cluster_key_name" in given and "ranger_kms_url" not in given:
         raise click.UsageError(f"--{prefix}encryption_cluster_key_name requires --{prefix}ranger_kms_url")
-    from kudu_storage.fs.files.key_providers import DefaultProvider
-    from kudu_storage.keys.options import KeyOptions
-
     values = {**dict.fromkeys(_OPTIONS, ""), "encryption_cluster_key_name": _KMS_KEY_NAME, **given}
     return KeyOptions(**values).provider() or DefaultProvider()
 
@@ -54,9 +59,6 @@ def with_keys[Command: Callable[..., Any]](command: Command) -> Command:
     """Add the key options, and let the command read the directories that their key unlocks."""
     @functools.wraps(command)
     def run(*, encrypt_data_at_rest: bool, instance_file: str | None = None, **arguments: Any) -> Any:
-        from kudu_storage.fs.files.key_providers import DefaultProvider, UnnamedProvider
-        from kudu_storage.fs.files.server_keys import offered, unlock
-
         provider = take_provider(arguments) or (UnnamedProvider() if encrypt_data_at_rest else None)
         click.get_current_context().meta[_PROVIDER] = provider
         if instance_file is not None:
@@ -81,8 +83,6 @@ def with_old_keys[Command: Callable[..., Any]](command: Command) -> Command:
     def read(_context: click.Context, _option: click.Parameter, paths: tuple[str, ...]) -> list[bytes]:
         if not paths:
             return []
-        from kudu_storage.keys import read_key_file
-
         return [read_key_file(path) for path in paths]
 
     return click.option("--old_encryption_key_file", "--old-encryption-key-file", "old_keys", multiple=True,
@@ -106,17 +106,12 @@ def new_server_key() -> WrappedKey | None:
 
 
 def warn_if_default(provider: KeyProvider) -> None:
-    from kudu_storage.fs.files.key_providers import DEFAULT_PROVIDER_WARNING, DefaultProvider
-
     if isinstance(provider, DefaultProvider):
         click.echo(f"warning: {DEFAULT_PROVIDER_WARNING}", err=True)
 
 
 def require_log_key(path: str | os.PathLike[str]) -> None:
     """Raise MissingKey or WrongKey for a log or a segment, before a report would list its files as unreadable."""
-    from kudu_storage.errors import KuduStorageError, MissingKey
-    from kudu_storage.wal.reader import list_segments, open_segment
-
     try:
         for segment in [file.path for file in list_segments(path)[:1]] if os.path.isdir(path) else [path]:
             open_segment(segment).close()

@@ -1,6 +1,4 @@
 """The commands of Kudu's tool that this one leaves out on purpose, with the reason and what to use instead. Pure."""
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

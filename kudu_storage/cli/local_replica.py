@@ -3,11 +3,12 @@
 Directories are given by the real tool's flags, or by one DIR after the other arguments. Of the commands here, only
 `cmeta rewrite_raft_config` writes. Exit codes: 0 for success, 1 if a problem was found, 2 for usage errors.
 """
-from __future__ import annotations
-
 import sys
 from pathlib import Path
-from typing import TYPE_CHECKING
+lazy import contextlib
+lazy import json
+lazy import time
+lazy from itertools import islice
 
 import click
 
@@ -19,12 +20,26 @@ from kudu_storage.cli.plugged import PluggedGroup
 from kudu_storage.cli.roots import find_roots, with_history_age, with_root_flags, with_roots
 from kudu_storage.cli.row_files import row_file, with_csv_options, with_strings_as_binary
 from kudu_storage.cli.table import FORMATS
-
-if TYPE_CHECKING:
-    from kudu_storage.fs.blocks import BlockManager
-    from kudu_storage.fs.consensus_metadata import Peer
-    from kudu_storage.fs.files.layout import TabletFiles
-    from kudu_storage.fs.superblock import Superblock
+lazy from kudu_storage.cli.block_lists import SIZE_HEADERS, block_ids_text, size_rows
+lazy from kudu_storage.cli.output import ByteExactOutput
+lazy from kudu_storage.cli.replica_info import info_json, info_lines
+lazy from kudu_storage.cli.rowset_dump import key_lines, row_lines
+lazy from kudu_storage.cli.table import table_text
+lazy from kudu_storage.common.addresses import split_host_port
+lazy from kudu_storage.embedded.backends.which_tablet import choose
+lazy from kudu_storage.errors import InvalidArgument, KuduStorageError, NotFound
+lazy from kudu_storage.fs.blocks import BlockManager, open_block_manager
+lazy from kudu_storage.fs.consensus_metadata import Peer, read_consensus_metadata, rewrite_config
+lazy from kudu_storage.fs.file_system import locked
+lazy from kudu_storage.fs.files.layout import TabletFiles, is_tablet_id
+lazy from kudu_storage.fs.files.presence import is_dir
+lazy from kudu_storage.fs.superblock import Superblock, read_superblock
+lazy from kudu_storage.protos.text import debug_string
+lazy from kudu_storage.replay.log_replay import ReplayOptions, replay_files
+lazy from kudu_storage.replay.replica_info import replica_info
+lazy from kudu_storage.schema.cell_text import schema_text
+lazy from kudu_storage.tablet.stores.disk_rowset import DiskRowSet
+lazy from kudu_storage.wal.tools.log_dump import dump_log
 
 _MISSING = "copy the file from another replica, or specify its directory with --fs_metadata_dir"
 
@@ -54,8 +69,6 @@ def list_replicas(directory: str | None, fs_wal_dir: str, fs_data_dirs: str, fs_
 
 def _try_meta(files: TabletFiles) -> bool:
     """Print one tablet's metadata; what is wrong with it must not hide the others."""
-    from kudu_storage.errors import KuduStorageError
-
     try:
         _print_meta(files, "  ")
     except KuduStorageError as error:
@@ -65,10 +78,6 @@ def _try_meta(files: TabletFiles) -> bool:
 
 
 def _print_meta(files: TabletFiles, indent: str) -> None:
-    from kudu_storage.cli.output import ByteExactOutput
-    from kudu_storage.protos.text import debug_string
-    from kudu_storage.schema.cell_text import schema_text
-
     found = _superblock_of(files)
     ByteExactOutput().write(
         f"{indent}Partition: {found.partition_schema.describe(found.partition)}\n"
@@ -85,16 +94,6 @@ def _print_meta(files: TabletFiles, indent: str) -> None:
 def info(tablet: str, directory: str | None, fs_wal_dir: str, fs_data_dirs: str, fs_metadata_dir: str,
          form: str) -> None:
     """Print a TABLET's rowset layout, its log anchors, and the maintenance operations that would run."""
-    import contextlib
-    import json
-    import time
-
-    from kudu_storage.cli.output import ByteExactOutput
-    from kudu_storage.cli.replica_info import info_json, info_lines
-    from kudu_storage.errors import NotFound
-    from kudu_storage.fs.blocks import open_block_manager
-    from kudu_storage.replay.replica_info import replica_info
-
     roots = find_roots(directory, fs_wal_dir, fs_data_dirs, fs_metadata_dir)
     files = roots.tablet(tablet)
     with contextlib.ExitStack() as stack:
@@ -136,9 +135,6 @@ def meta(tablet: str, directory: str | None, fs_wal_dir: str, fs_data_dirs: str,
 def wals(tablet: str, directory: str | None, fs_wal_dir: str, fs_data_dirs: str, fs_metadata_dir: str,
          print_entries: str, print_meta: bool, truncate_data: int) -> None:
     """Print all WAL segments of a TABLET, in order."""
-    from kudu_storage.fs.files.presence import is_dir
-    from kudu_storage.wal.tools.log_dump import dump_log
-
     files = find_roots(directory, fs_wal_dir, fs_data_dirs, fs_metadata_dir).tablet(tablet)
     path = files.wal_dir
     if files.recovery_dir is not None:
@@ -159,9 +155,6 @@ def wals(tablet: str, directory: str | None, fs_wal_dir: str, fs_data_dirs: str,
 @with_roots
 def block_ids(tablet: str, directory: str | None, fs_wal_dir: str, fs_data_dirs: str, fs_metadata_dir: str) -> None:
     """Print the IDs of all data and delta blocks of a TABLET."""
-    from kudu_storage.cli.block_lists import block_ids_text
-    from kudu_storage.cli.output import ByteExactOutput
-
     files = find_roots(directory, fs_wal_dir, fs_data_dirs, fs_metadata_dir).tablet(tablet)
     ByteExactOutput().write(block_ids_text(_superblock_of(files)))
 
@@ -171,9 +164,6 @@ def block_ids(tablet: str, directory: str | None, fs_wal_dir: str, fs_data_dirs:
 @with_roots
 def data_dirs(tablet: str, directory: str | None, fs_wal_dir: str, fs_data_dirs: str, fs_metadata_dir: str) -> None:
     """Print the data directories in which a TABLET stores its blocks."""
-    from kudu_storage.cli.output import ByteExactOutput
-    from kudu_storage.fs.blocks import open_block_manager
-
     roots = find_roots(directory, fs_wal_dir, fs_data_dirs, fs_metadata_dir)
     group = _superblock_of(roots.tablet(tablet)).message.data_dir_group.uuids
     with open_block_manager(roots.data_roots, read_only=True) as blocks:
@@ -199,15 +189,6 @@ def rowset(tablet: str, directory: str | None, fs_wal_dir: str, fs_data_dirs: st
            dump_metadata: bool, dump_all_columns: bool, dump_primary_key_bounds_only: bool, use_readable_format: bool,
            nrows: int, rowset_index: int) -> None:
     """Print the flushed rowsets of a TABLET: base cells of each row with its UNDO and REDO deltas."""
-    from itertools import islice
-
-    from kudu_storage.cli.output import ByteExactOutput
-    from kudu_storage.cli.rowset_dump import key_lines, row_lines
-    from kudu_storage.errors import InvalidArgument
-    from kudu_storage.fs.blocks import open_block_manager
-    from kudu_storage.protos.text import debug_string
-    from kudu_storage.tablet.stores.disk_rowset import DiskRowSet
-
     roots = find_roots(directory, fs_wal_dir, fs_data_dirs, fs_metadata_dir)
     superblock = _superblock_of(roots.tablet(tablet))
     out = ByteExactOutput()
@@ -255,9 +236,6 @@ def export(tablet: str, directory: str | None, fs_wal_dir: str, fs_data_dirs: st
 
     If a problem is found, nothing is written unless the rows up to that point are intact; see `kudu-storage replay`.
     """
-    from kudu_storage.fs.blocks import open_block_manager
-    from kudu_storage.replay.log_replay import ReplayOptions, replay_files
-
     rows = row_file(out, form, "csv", csv_raw=csv_raw, csv_bom=csv_bom, strings_as_binary=strings_as_binary)
     roots = find_roots(directory, fs_wal_dir, fs_data_dirs, fs_metadata_dir)
     with open_block_manager(roots.data_roots, read_only=True) as blocks:
@@ -287,17 +265,12 @@ def export(tablet: str, directory: str | None, fs_wal_dir: str, fs_data_dirs: st
 def check_rows(file: Path, directory: str | None, fs_wal_dir: str, fs_data_dirs: str, fs_metadata_dir: str,
                tablet: str | None, format: str | None, errors: int, quiet: bool, **how: object) -> None:
     """Show how a FILE of rows would be parsed for a tablet's schema, and which rows are invalid. Writes nothing."""
-    from kudu_storage.embedded.backends.which_tablet import choose
-
     options = read_options(how, errors_max=errors)
     files = choose(find_roots(directory, fs_wal_dir, fs_data_dirs, fs_metadata_dir), tablet, None)
     sys.exit(0 if show_reading(file, _superblock_of(files).schema, format, options, quiet=quiet) else 1)
 
 
 def _superblock_of(files: TabletFiles) -> Superblock:
-    from kudu_storage.errors import NotFound
-    from kudu_storage.fs.superblock import read_superblock
-
     if files.superblock_path is None:
         raise NotFound(f"tablet {files.tablet_id} has no tablet-meta file", path=str(files.wal_dir), advice=_MISSING)
     return read_superblock(files.superblock_path)
@@ -311,11 +284,6 @@ def _superblock_of(files: TabletFiles) -> Superblock:
 def data_size(tablet_id_pattern: str, directory: str | None, fs_wal_dir: str, fs_data_dirs: str, fs_metadata_dir: str,
               form: str) -> None:
     """Summarize the on-disk size of the replicas whose IDs match a pattern (* and ? are wildcards)."""
-    from kudu_storage.cli.block_lists import SIZE_HEADERS, size_rows
-    from kudu_storage.cli.output import ByteExactOutput
-    from kudu_storage.cli.table import table_text
-    from kudu_storage.fs.blocks import open_block_manager
-
     roots = find_roots(directory, fs_wal_dir, fs_data_dirs, fs_metadata_dir)
     with open_block_manager(roots.data_roots, read_only=True) as manager:
         rows = size_rows(roots, tablet_id_pattern, manager.live_blocks())
@@ -339,9 +307,6 @@ def cmeta() -> None:
 def print_replica_uuids(tablets: str, directory: str | None, fs_wal_dir: str, fs_data_dirs: str,
                         fs_metadata_dir: str) -> None:
     """Print the UUIDs of all peers in the committed Raft configuration of each TABLET."""
-    from kudu_storage.errors import NotFound
-    from kudu_storage.fs.consensus_metadata import read_consensus_metadata
-
     wanted = [tablet for tablet in tablets.split(",") if tablet]
     if not wanted:
         raise click.UsageError("no tablet was specified")
@@ -364,10 +329,6 @@ def rewrite_raft_config(tablet: str, peers: tuple[str, ...], fs_wal_dir: str, fs
 
     The other replicas are not consulted. A backup of the old consensus metadata is kept beside the new file.
     """
-    from kudu_storage.errors import NotFound
-    from kudu_storage.fs.consensus_metadata import rewrite_config
-    from kudu_storage.fs.file_system import locked
-
     voters = [parse_voter(peer) for peer in peers]
     roots = find_roots(None, fs_wal_dir, fs_data_dirs, fs_metadata_dir, to_write=True)
     files = roots.tablet(tablet)
@@ -379,11 +340,6 @@ def rewrite_raft_config(tablet: str, peers: tuple[str, ...], fs_wal_dir: str, fs
 
 def parse_voter(text: str) -> Peer:
     """Parse UUID:HOST:PORT. Raises click.BadParameter."""
-    from kudu_storage.common.addresses import split_host_port
-    from kudu_storage.errors import InvalidArgument
-    from kudu_storage.fs.consensus_metadata import Peer
-    from kudu_storage.fs.files.layout import is_tablet_id
-
     uuid, _, address = text.partition(":")
     problem = f"{text!r} is not of the form UUID:HOST:PORT"
     try:

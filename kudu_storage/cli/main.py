@@ -2,8 +2,6 @@
 
 Exit codes: 0 ok, 1 problem found, 2 usage, 3 unreachable. Kudu's flag spelling (`-name=value`) is accepted.
 """
-from __future__ import annotations
-
 import importlib
 import io
 import os
@@ -15,6 +13,7 @@ import click
 from kudu_storage.cli.flags import FlagGroup, to_gnu_spelling
 from kudu_storage.common.version import __version__
 from kudu_storage.process import own_process
+lazy from kudu_storage.errors import KuduStorageError
 
 # name -> (module, attribute, one-line help shown without importing the module)
 COMMANDS: dict[str, tuple[str, str, str]] = {
@@ -109,8 +108,6 @@ def main(argv: list[str] | None = None) -> None:
 
 
 def _run(arguments: list[str]) -> None:
-    from kudu_storage.errors import KuduStorageError
-
     try:
         root.main(args=arguments, prog_name="kudu-storage")
     except KuduStorageError as error:

@@ -1,6 +1,4 @@
 """`kudu-storage monitoring`: prints the Grafana dashboard and the Prometheus alert rules that the package ships."""
-from __future__ import annotations
-
 from importlib.resources import files
 
 import click

@@ -1,6 +1,4 @@
 """`kudu-storage node`: commands for a node's directory. The package `kudu_servers` plugs them in."""
-from __future__ import annotations
-
 import click
 
 from kudu_storage.cli.plugged import PluggedGroup

@@ -1,6 +1,4 @@
 """Writes text to standard output as bytes, so that the locale has no effect and arbitrary bytes can be printed."""
-from __future__ import annotations
-
 import sys
 from typing import Any, TextIO
 

@@ -1,15 +1,12 @@
 """`kudu-storage pbc ...`: commands that inspect protobuf containers. The work is in fs/files/pb_dump.py."""
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, cast
+from typing import cast
 
 import click
 
 from kudu_storage.cli.flags import FlagGroup
 from kudu_storage.cli.keys import with_file_keys
-
-if TYPE_CHECKING:
-    from kudu_storage.fs.files.pb_dump import DumpFormat
+lazy from kudu_storage.cli.output import ByteExactOutput
+lazy from kudu_storage.fs.files.pb_dump import DumpFormat, dump_container
 
 
 @click.group(cls=FlagGroup)
@@ -26,9 +23,6 @@ def pbc() -> None:
 @with_file_keys
 def dump(path: str, oneline: bool, json: bool, json_pretty: bool, debug: bool) -> None:
     """Print the messages of a container FILE in the format of the kudu tool."""
-    from kudu_storage.cli.output import ByteExactOutput
-    from kudu_storage.fs.files.pb_dump import dump_container
-
     wanted = [name for name, given in (("oneline", oneline), ("json", json), ("json_pretty", json_pretty),
                                        ("debug", debug)) if given]
     if len(wanted) > 1:

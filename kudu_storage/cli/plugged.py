@@ -3,25 +3,20 @@
     [project.entry-points."kudu_storage.commands"]
     "local_replica.copy_from_remote" = "kudu_servers.commands.tablet_copy:copy_from_remote"
 """
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
+lazy from importlib import metadata
+lazy from importlib.metadata import EntryPoints
 
 import click
 
 from kudu_storage.cli.flags import FlagGroup
 from kudu_storage.process.shadowing import importing_consensus
 
-if TYPE_CHECKING:
-    from importlib.metadata import EntryPoints
-
 ENTRY_POINTS: Final = "kudu_storage.commands"
 
 
 def entry_points(*, group: str, **wanted: Any) -> EntryPoints:
     """Import the entry point machinery lazily: it takes as long as click, and a group's own commands do not need it."""
-    from importlib import metadata
-
     return metadata.entry_points(group=group, **wanted)
 
 

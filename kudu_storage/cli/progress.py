@@ -1,8 +1,6 @@
 """Shows the progress of long work on standard error: one updated line on a terminal, otherwise a line every ten
 seconds.
 """
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Callable

@@ -1,6 +1,4 @@
 """`kudu-storage raft`: commands for the replicas of a state machine. The package `consensus` plugs them in."""
-from __future__ import annotations
-
 import click
 
 from kudu_storage.cli.plugged import PluggedGroup

@@ -1,17 +1,19 @@
 """`kudu-storage repair`: fixes a stopped log or embedded tablets in place."""
-from __future__ import annotations
-
 import dataclasses
 import sys
-from typing import TYPE_CHECKING
 
 import click
 
 from kudu_storage.cli.flags import FlagCommand
 from kudu_storage.cli.keys import given_provider, with_keys
-
-if TYPE_CHECKING:
-    from kudu_storage.wal.tools.repair_steps import Keep, Step
+lazy from kudu_storage.archive.repairing import StoredBackups
+lazy from kudu_storage.embedded.repair.api import run_repair
+lazy from kudu_storage.embedded.repair.request import Request
+lazy from kudu_storage.errors import MissingKey
+lazy from kudu_storage.fs.files.key_providers import provider_of
+lazy from kudu_storage.fs.roots import server_roots
+lazy from kudu_storage.keys import read_key_file
+lazy from kudu_storage.wal.tools.repair_steps import Keep, Step
 
 
 @click.command(cls=FlagCommand)
@@ -41,14 +43,6 @@ def repair(directory: str, sources: tuple[str, ...], accept_loss: bool, keep: Ke
     It makes again what can be derived, fills gaps from other copies, and sets aside every file that it replaces. It
     loses data only with --accept-loss. After an interruption, run it again. The exit code is 0 only if the store opens.
     """
-    from kudu_storage.archive.repairing import StoredBackups
-    from kudu_storage.embedded.repair.api import run_repair
-    from kudu_storage.embedded.repair.request import Request
-    from kudu_storage.errors import MissingKey
-    from kudu_storage.fs.files.key_providers import provider_of
-    from kudu_storage.fs.roots import server_roots
-    from kudu_storage.keys import read_key_file
-
     def say(step: Step) -> None:
         click.echo(step.text + "".join(f"\n  This gives up {loss}." for loss in step.losses))
 

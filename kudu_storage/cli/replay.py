@@ -1,12 +1,9 @@
 """`kudu-storage replay`: rebuild rows from log segments. Parses options and prints; the work is in replay/."""
-from __future__ import annotations
-
 import json
 import sys
 from contextlib import ExitStack, closing
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import click
 
@@ -21,11 +18,12 @@ from kudu_storage.fs.files.layout import TabletFiles
 from kudu_storage.fs.superblock import read_superblock
 from kudu_storage.replay.log_replay import Replay, ReplayOptions, run_replay
 from kudu_storage.replay.places import chosen_tablets, data_roots_in
-
-if TYPE_CHECKING:
-    from kudu_storage.fs.blocks import BlockManager
-    from kudu_storage.replay.rebuilding import Rebuilding, RebuildProgress
-    from kudu_storage.wal.archive.history.continuation import Archive
+lazy from kudu_storage.fs.blocks import BlockManager, open_block_manager
+lazy from kudu_storage.keys import read_key_file, readable_with
+lazy from kudu_storage.replay.output_directory import SourcePermissions
+lazy from kudu_storage.replay.rebuilding import Rebuilding, RebuildProgress, other_logs_note, require_keys
+lazy from kudu_storage.replay.replayed_tablet import merged_scan
+lazy from kudu_storage.wal.archive.history.continuation import Archive
 
 
 @click.command(cls=FlagCommand)
@@ -123,16 +121,11 @@ def replay(directory: Path, tablet: str | None, given_time: GivenTime | None, fs
                             allow_short_log=allow_short_log)
     with ExitStack() as stack:
         for path in old_key_files:
-            from kudu_storage.keys import read_key_file, readable_with
-
             stack.enter_context(readable_with(read_key_file(path)))
         tablets = chosen_tablets(directory, tablet, fs_data_dirs, fs_metadata_dir)
         run = _Run(options, rows is not None, report or "text", quiet, has_data_dirs=bool(fs_data_dirs),
                    err=to_stdout)
         if rebuild_out is not None:
-            from kudu_storage.replay.output_directory import SourcePermissions
-            from kudu_storage.replay.rebuilding import Rebuilding, require_keys
-
             require_keys(tablets[0], given_provider())
             run.rebuilding = Rebuilding(rebuild_out, options, archive is not None, uuid, new_identity, table_name,
                                         new_keys=given_provider() if old_key_files else None, progress=run.show_step)
@@ -145,8 +138,6 @@ def replay(directory: Path, tablet: str | None, given_time: GivenTime | None, fs
         if rows is not None:
             _one_table(tablets)
         if archive is not None:
-            from kudu_storage.wal.archive.history.continuation import Archive
-
             open_archive = Archive if run.rebuilding is None else run.rebuilding.open_archive
             run.archive = stack.enter_context(open_archive(archive, branches=branches))
             run.archive.check_arguments(files.log_dir or files.wal_dir for files in tablets)
@@ -170,9 +161,9 @@ class _Run:
     quiet: bool
     has_data_dirs: bool
     err: bool
-    blocks: BlockManager | None = None
-    archive: Archive | None = None
-    rebuilding: Rebuilding | None = None
+    blocks: "BlockManager | None" = None
+    archive: "Archive | None" = None
+    rebuilding: "Rebuilding | None" = None
     has_refused: bool = False
     _line: ProgressLine | None = None
 
@@ -180,8 +171,6 @@ class _Run:
         """Return the replays. A backup with an archive is rebuilt as a whole or not at all."""
         if self.rebuilding is None or self.archive is None:
             return [result for files in tablets if (result := self._one(files)) is not None]
-        from kudu_storage.replay.rebuilding import other_logs_note
-
         try:
             results = [result for files in tablets if (result := self._one(files)) is not None]
         except BaseException:
@@ -253,8 +242,6 @@ class _Run:
 
 def _blocks(fs_data_dirs: str, tablets: list[TabletFiles]) -> BlockManager | None:
     """Open the specified data directories, or else those in DIR, whose errors must not prevent reading the logs."""
-    from kudu_storage.fs.blocks import open_block_manager
-
     if fs_data_dirs:
         return open_block_manager([root for root in fs_data_dirs.split(",") if root], read_only=True)
     roots = data_roots_in(tablets)
@@ -294,8 +281,6 @@ def _one_table(tablets: list[TabletFiles]) -> None:
 
 
 def _write(results: list[Replay], rows: RowFile) -> None:
-    from kudu_storage.replay.replayed_tablet import merged_scan
-
     tablets = [r.tablet for r in results if r.tablet is not None]
     if not tablets:
         return

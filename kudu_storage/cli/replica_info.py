@@ -1,6 +1,4 @@
 """Formats the result of replay/replica_info.py for `local_replica info`, as text and as JSON. Pure."""
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

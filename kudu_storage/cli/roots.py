@@ -1,16 +1,13 @@
 """The options that locate a server's directories: the real tool's flags, or one DIR."""
-from __future__ import annotations
-
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
 from kudu_storage.cli.keys import given_provider, with_keys
 from kudu_storage.cli.units import Seconds
-
-if TYPE_CHECKING:
-    from kudu_storage.fs.roots import ServerRoots
+lazy from kudu_storage.fs.ownership import check_owner
+lazy from kudu_storage.fs.roots import ServerRoots, server_roots, single_root
 
 
 def with_roots[Command: Callable[..., Any]](command: Command) -> Command:
@@ -50,8 +47,6 @@ def find_roots(directory: str | None, fs_wal_dir: str, fs_data_dirs: str, fs_met
     With `to_write`, raises InvalidArgument if root is about to write into another user's directories, or if a key
     was given for directories that are not encrypted. With `unlock`, raises MissingKey or WrongKey for those that are.
     """
-    from kudu_storage.fs.roots import server_roots, single_root
-
     if directory is not None and fs_wal_dir:
         raise click.UsageError("give either DIR or --fs_wal_dir")
     if directory is None and not fs_wal_dir:
@@ -65,8 +60,6 @@ def find_roots(directory: str | None, fs_wal_dir: str, fs_data_dirs: str, fs_met
     for error in roots.check_instances():
         click.echo(f"warning: {error}", err=True)
     if to_write:
-        from kudu_storage.fs.ownership import check_owner
-
         check_owner(roots)
     if unlock:
         roots.unlock(given_provider() if to_write else None)

@@ -3,21 +3,20 @@
 A file's extension determines its format; without one, the command's default applies. An extension of another kind of
 file, or one that contradicts --format, is rejected. `-` is standard output.
 """
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, BinaryIO, Final, cast
+from typing import Any, BinaryIO, Final, cast
 
 import click
 
-if TYPE_CHECKING:
-    from kudu_storage._native.columns.block import ColumnBlock
-    from kudu_storage.cli.row_output import Format
-    from kudu_storage.schema.schema import Schema
+lazy from kudu_storage._native.columns.block import ColumnBlock
+lazy from kudu_storage.cli.row_output import Format, require_format, write_rows
+lazy from kudu_storage.errors import KuduStorageError
+lazy from kudu_storage.fs.files.output_file import open_output, require_writable
+lazy from kudu_storage.schema.schema import Schema
 
 FORMATS: Final = ("jsonl", "csv", "arrow", "parquet")
 _ENDINGS: Final = {".jsonl": "jsonl", ".ndjson": "jsonl", ".json": "jsonl", ".csv": "csv", ".arrow": "arrow",
@@ -35,7 +34,7 @@ class RowFile:
     """A validated destination for rows. `path` is None for standard output."""
 
     path: Path | None
-    format: Format
+    format: "Format"
     raw_text: bool = False
     byte_order_mark: bool = False
     strings_as_binary: bool = False
@@ -43,8 +42,6 @@ class RowFile:
     @contextmanager
     def opened(self) -> Iterator[BinaryIO]:
         """Yield the stream to write to. A file gets its name only when it is complete."""
-        from kudu_storage.fs.files.output_file import open_output
-
         if self.path is None:
             yield sys.stdout.buffer
             sys.stdout.buffer.flush()
@@ -54,8 +51,6 @@ class RowFile:
 
     def write(self, blocks: Iterable[ColumnBlock], schema: Schema) -> None:
         """Write all rows."""
-        from kudu_storage.cli.row_output import write_rows
-
         with self.opened() as stream:
             write_rows(blocks, schema, self.format, stream, raw_text=self.raw_text,
                        byte_order_mark=self.byte_order_mark, strings_as_binary=self.strings_as_binary)
@@ -88,8 +83,6 @@ def row_file(out: Path | None, form: str | None, default: str, *, csv_raw: bool,
     if path is not None:
         _require_place(path)
     if chosen in ("arrow", "parquet"):      # a slow import, which text does without
-        from kudu_storage.cli.row_output import require_format
-
         require_format(rows.format)
     return rows
 
@@ -112,9 +105,6 @@ def _formats() -> str:
 
 
 def _require_place(path: Path) -> None:
-    from kudu_storage.errors import KuduStorageError
-    from kudu_storage.fs.files.output_file import require_writable
-
     try:
         require_writable(path)
     except KuduStorageError as error:

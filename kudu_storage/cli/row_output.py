@@ -3,8 +3,6 @@
 JSON lines and CSV are written natively and in chunks, so the text of a large block is never all in memory. Arrow and
 Parquet go through pyarrow, which is imported only for them. `out` is never closed.
 """
-from __future__ import annotations
-
 import codecs
 from collections.abc import Iterable, Iterator
 from typing import Any, BinaryIO, Final, Literal, get_args

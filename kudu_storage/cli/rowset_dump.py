@@ -3,8 +3,6 @@
 It is meant for reading by eye, and runs Python for each row. The format is that of Kudu's tablet/compaction.cc and
 tools/tool_action_local_replica.cc.
 """
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from kudu_storage._native.columns.merge import encoded_keys

@@ -1,6 +1,4 @@
 """Tables as text, as the real tool prints them. Pure."""
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 

@@ -1,13 +1,10 @@
 """The options for mutual TLS, which all commands that connect to a cluster or a Raft group share."""
-from __future__ import annotations
-
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import click
 
-if TYPE_CHECKING:
-    from kudu_storage.rpc.certificate_files import Tls
+lazy from kudu_storage.rpc.certificate_files import Tls
 
 TLS_OPTIONS: Final = {
     "tls_certificate": ("FILE", "Certificate to present, for servers with mutual TLS."),
@@ -33,6 +30,4 @@ def take_tls(arguments: dict[str, Any]) -> Tls | None:
         return None
     if missing:
         raise click.UsageError(f"mutual TLS also needs {' and '.join(missing)}")
-    from kudu_storage.rpc.certificate_files import Tls
-
     return Tls(**{**given, "members": given["members"].split(",")})

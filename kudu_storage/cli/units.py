@@ -1,6 +1,4 @@
 """The types of options that take a duration or a size. A plain number has the option's own unit, as in Kudu's tools."""
-from __future__ import annotations
-
 import math
 from typing import Any
 

@@ -1,6 +1,4 @@
 """What the commands that can lose data share: they say what may be lost, and have --dry_run."""
-from __future__ import annotations
-
 import sys
 
 import click

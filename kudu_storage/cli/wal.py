@@ -3,15 +3,14 @@
 Exit codes: 0 for success, 1 if a problem was found, 2 for usage errors. Only `repair` and `reset_archive` write.
 Each command prints what it can read, and names the rest on standard error; the problems are the output of `verify`.
 """
-from __future__ import annotations
-
 import contextlib
 import json
 import os
 import sys
 import time
 from pathlib import Path
-from typing import TYPE_CHECKING, NoReturn
+from typing import NoReturn
+lazy from collections.abc import Iterator, Sequence
 
 import click
 from click.core import ParameterSource
@@ -21,12 +20,24 @@ from kudu_storage.cli.hybrid_time import time_bound
 from kudu_storage.cli.keys import require_log_key, with_file_keys, with_old_keys
 from kudu_storage.cli.row_files import row_file, with_csv_options, with_strings_as_binary
 from kudu_storage.cli.units import FractionalSeconds
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
-
-    from kudu_storage.wal.report import Problem, SegmentReport
-    from kudu_storage.wal.segment_check import Batches
+lazy from kudu_storage._native.wal.entry import parse_batch
+lazy from kudu_storage.archive.repairing import StoredBackups
+lazy from kudu_storage.fs import Disk
+lazy from kudu_storage.fs.files import kinds
+lazy from kudu_storage.fs.files.layout import WALS
+lazy from kudu_storage.fs.files.presence import is_dir
+lazy from kudu_storage.fs.object_stores.paths import address_prefix
+lazy from kudu_storage.keys import read_key_file, readable_with
+lazy from kudu_storage.replay import flush_evidence
+lazy from kudu_storage.wal.archive.history.download import downloaded
+lazy from kudu_storage.wal.archive_record import forget_archive, read_record
+lazy from kudu_storage.wal.missing_log import is_log, no_log
+lazy from kudu_storage.wal.report import Problem, SegmentReport
+lazy from kudu_storage.wal.segment_check import Batches
+lazy from kudu_storage.wal.tools.dump import dump_segment
+lazy from kudu_storage.wal.tools.offline_log import OfflineLog
+lazy from kudu_storage.wal.tools.repair import FillReport
+lazy from kudu_storage.wal.way_out import way_out
 
 
 class _LogPath(click.Path):
@@ -39,8 +50,6 @@ class _LogPath(click.Path):
 
     def convert(self, value: str | os.PathLike[str], param: click.Parameter | None,
                 ctx: click.Context | None) -> str:
-        from kudu_storage.wal.missing_log import is_log, no_log
-
         try:
             found = is_log(value) or (self._to_come and not os.listdir(value)) if os.path.isdir(value) \
                 else os.path.exists(value)
@@ -60,8 +69,6 @@ class _LogPathOrUrl(_LogPath):
 
 
 def _is_url(path: str) -> bool:
-    from kudu_storage.fs.object_stores.paths import address_prefix
-
     return address_prefix(path) is not None and not os.path.exists(path)
 
 
@@ -96,9 +103,6 @@ def wal() -> None:
 @with_file_keys
 def dump(path: str, print_entries: str, print_meta: bool, truncate_data: int) -> None:
     """Print one segment FILE in the format of the kudu tool."""
-    from kudu_storage.wal.tools.dump import dump_segment
-    from kudu_storage.wal.tools.offline_log import OfflineLog
-
     dump_segment(path, sys.stdout, print_entries=print_entries, print_meta=print_meta,
                  truncate_data=truncate_data)
     # Kudu's tool ends quietly at a cut, and does not look at indexes.
@@ -117,10 +121,7 @@ def verify(path: str, report: str) -> None:
     It cannot see a changed schema in a segment's header, which has no checksum. A bad file beside the segments is only
     a warning, since the log still opens.
     """
-    from kudu_storage.fs.files import kinds
     from kudu_storage.wal.tools.verify import verify as run
-    from kudu_storage.wal.way_out import way_out
-
     require_log_key(path)
     result = run(path, None if report == "json" else lambda segment: click.echo(segment_line(segment)))
     if report == "json":
@@ -183,17 +184,11 @@ def grep(path: str, op_type: str | None, index_range: str | None, term: int | No
     """
     indexes, context = parse_index_range(index_range), click.get_current_context()
     for old_key in old_keys:
-        from kudu_storage.keys import readable_with
-
         context.with_resource(readable_with(old_key))
     if _is_url(path):
-        from kudu_storage.wal.archive.history.download import downloaded
-
         path = context.with_resource(downloaded(path, since, until))
     require_log_key(path)
     from kudu_storage.wal.tools.grep import grep as run
-    from kudu_storage.wal.tools.offline_log import OfflineLog
-
     found = False
     with OfflineLog(path) as log:
         for match in run(log, op_type=op_type, index=indexes, term=term, since=since, until=until,
@@ -229,8 +224,6 @@ def export(path: str, form: str, out: str | None, csv_raw: bool, csv_bom: bool, 
     If part of the log cannot be read, the rest goes to the --out name with ".incomplete" appended.
     """
     from kudu_storage.wal.tools.export import export as run
-    from kudu_storage.wal.tools.offline_log import OfflineLog
-
     require_log_key(path)
     given = click.get_current_context().get_parameter_source("form") is not ParameterSource.DEFAULT
     rows = row_file(None if out is None else Path(out), form if given else None, form, csv_raw=csv_raw, csv_bom=csv_bom)
@@ -256,8 +249,6 @@ def export(path: str, form: str, out: str | None, csv_raw: bool, csv_bom: bool, 
 @with_file_keys
 def tail(directory: str, from_start: bool, no_follow: bool, interval: float) -> None:
     """Print entries as they are appended: segment, entry type, OpId and operation type. Stop with Ctrl-C."""
-    from kudu_storage.wal.missing_log import is_log, no_log
-    from kudu_storage.wal.tools.offline_log import OfflineLog
     from kudu_storage.wal.tools.tail import tail as run
 
     require_log_key(directory)
@@ -290,8 +281,6 @@ def _print_entries(source: Iterator[Batches]) -> None:
 
 def tail_lines(new: Batches) -> Iterator[str]:
     """Yield a line for each entry."""
-    from kudu_storage._native.wal.entry import parse_batch
-
     for batch in new:
         for entry in parse_batch(batch):
             time_text = f"@{entry['timestamp']}" if entry["type"] == "REPLICATE" else ""
@@ -319,14 +308,9 @@ def repair(directory: str, out: str, sources: tuple[str, ...], key_files: tuple[
     With --from, other copies of the log fill its gaps first, and the exit code is 0 if nothing is missing then.
     `kudu-storage repair` fixes an embedded log or tablet in place.
     """
-    from kudu_storage.archive.repairing import StoredBackups
-    from kudu_storage.keys import read_key_file, readable_with
-    from kudu_storage.wal.tools.repair import FillReport
     from kudu_storage.wal.tools.repair import repair as run
 
     def flushed_until() -> int | None:
-        from kudu_storage.replay import flush_evidence
-
         return flush_evidence.flushed_until(directory, fs_data_dirs, fs_metadata_dir)
 
     if not sources and (key_files or fs_data_dirs or fs_metadata_dir):
@@ -360,12 +344,6 @@ def reset_archive(directory: str) -> None:
 
     Each then accepts the archive that it is opened with, or none, and log GC goes on. The logs may be in use.
     """
-    from kudu_storage.fs import Disk
-    from kudu_storage.fs.files.layout import WALS
-    from kudu_storage.fs.files.presence import is_dir
-    from kudu_storage.wal.archive_record import forget_archive, read_record
-    from kudu_storage.wal.missing_log import is_log, no_log
-
     if is_log(directory):
         logs = [Path(directory)]
     elif is_dir(wals := Path(directory, WALS)):

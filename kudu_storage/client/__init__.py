@@ -6,10 +6,6 @@
 
 Schemas and constants are cheap to import. The modules that talk to servers are loaded on first use.
 """
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Any, Final
-
 from kudu_storage.client.errors import (
     KuduBadStatus,
     KuduException,
@@ -53,43 +49,41 @@ from kudu_storage.schema.builder import (
 )
 from kudu_storage.schema.schema import ColumnSchema, Schema
 from kudu_storage.table.schemas import schema_builder_from
-
-if TYPE_CHECKING:
-    from kudu_storage.client import client, compat, errors, schema, util, version
-    from kudu_storage.client.as_kudu import install_as_kudu
-    from kudu_storage.client.client import (
-        CLIENT_SUPPORTS_DECIMAL,
-        CLIENT_SUPPORTS_PANDAS,
-        CLOSEST_REPLICA,
-        ENCRYPTION_OPTIONAL,
-        ENCRYPTION_REQUIRED,
-        ENCRYPTION_REQUIRED_REMOTE,
-        EXCLUSIVE_BOUND,
-        FIRST_REPLICA,
-        INCLUSIVE_BOUND,
-        LEADER_ONLY,
-        Client,
-        Delete,
-        DeleteIgnore,
-        Insert,
-        InsertIgnore,
-        KuduError,
-        Partitioning,
-        Predicate,
-        RangePartition,
-        Scanner,
-        ScanToken,
-        ScanTokenBuilder,
-        Session,
-        Table,
-        TimeDelta,
-        Update,
-        UpdateIgnore,
-        Upsert,
-        UpsertIgnore,
-    )
-    from kudu_storage.client.connect_call import connect, scan_polars
-    from kudu_storage.client.time_delta import timedelta
+lazy from kudu_storage.client import client, compat, errors, schema, util, version
+lazy from kudu_storage.client.as_kudu import install_as_kudu
+lazy from kudu_storage.client.client import (
+    CLIENT_SUPPORTS_DECIMAL,
+    CLIENT_SUPPORTS_PANDAS,
+    CLOSEST_REPLICA,
+    ENCRYPTION_OPTIONAL,
+    ENCRYPTION_REQUIRED,
+    ENCRYPTION_REQUIRED_REMOTE,
+    EXCLUSIVE_BOUND,
+    FIRST_REPLICA,
+    INCLUSIVE_BOUND,
+    LEADER_ONLY,
+    Client,
+    Delete,
+    DeleteIgnore,
+    Insert,
+    InsertIgnore,
+    KuduError,
+    Partitioning,
+    Predicate,
+    RangePartition,
+    Scanner,
+    ScanToken,
+    ScanTokenBuilder,
+    Session,
+    Table,
+    TimeDelta,
+    Update,
+    UpdateIgnore,
+    Upsert,
+    UpsertIgnore,
+)
+lazy from kudu_storage.client.connect_call import connect, scan_polars
+lazy from kudu_storage.client.time_delta import timedelta
 
 # The names of the types that are Python's own as well.
 bool = bool_
@@ -99,17 +93,6 @@ string_ = string
 FLUSH_AUTO_SYNC, FLUSH_AUTO_BACKGROUND, FLUSH_MANUAL = "sync", "background", "manual"
 READ_LATEST, READ_AT_SNAPSHOT, READ_YOUR_WRITES = "latest", "snapshot", "read_your_writes"
 
-# Where the other names are.
-_MODULES: Final = ("client", "compat", "errors", "schema", "util", "version")
-_OF_CLIENT: Final = (
-    "CLIENT_SUPPORTS_DECIMAL", "CLIENT_SUPPORTS_PANDAS", "CLOSEST_REPLICA", "ENCRYPTION_OPTIONAL",
-    "ENCRYPTION_REQUIRED", "ENCRYPTION_REQUIRED_REMOTE", "EXCLUSIVE_BOUND", "FIRST_REPLICA", "INCLUSIVE_BOUND",
-    "LEADER_ONLY", "Client", "Delete", "DeleteIgnore", "Insert", "InsertIgnore", "KuduError", "Partitioning",
-    "Predicate", "RangePartition", "ScanToken", "ScanTokenBuilder", "Scanner", "Session", "Table", "TimeDelta",
-    "Update", "UpdateIgnore", "Upsert", "UpsertIgnore",
-)
-_LAZY: Final = {**dict.fromkeys(_OF_CLIENT, "client"), "connect": "connect_call", "scan_polars": "connect_call",
-                "install_as_kudu": "as_kudu", "timedelta": "time_delta"}
 
 __all__ = [
     "CLIENT_SUPPORTS_DECIMAL",
@@ -201,19 +184,3 @@ __all__ = [
     "varchar",
     "version",
 ]
-
-
-def __getattr__(name: str) -> Any:
-    import importlib
-
-    if name in _MODULES:
-        return importlib.import_module(f"{__name__}.{name}")
-    if name in _LAZY:
-        found = globals()[name] = getattr(importlib.import_module(f"{__name__}.{_LAZY[name]}"), name)
-        return found
-    raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-
-
-def __dir__() -> list[str]:
-    """List the public names, including those that are not loaded yet."""
-    return list(__all__)

@@ -8,8 +8,6 @@
 
 It has the names of the synchronous client where both do the same, and its errors.
 """
-from __future__ import annotations
-
 import asyncio
 import datetime
 import functools
@@ -57,10 +55,8 @@ from kudu_storage.table.result import Row, object_of
 from kudu_storage.table.row_changes import RowChange
 from kudu_storage.table.row_writes import Outcomes, RowRequest
 from kudu_storage.table.write_queue import WriteQueue
-
-if TYPE_CHECKING:
-    from kudu_storage.client.change_stream import AsyncChangeStream
-    from kudu_storage.table.protocols import AsyncTableProtocol
+lazy from kudu_storage.client.change_stream import AsyncChangeStream
+lazy from kudu_storage.table.protocols import AsyncTableProtocol
 
 _closing: set[asyncio.Task[None]] = set()
 
@@ -365,8 +361,6 @@ class Table(OpenTable, AsyncTableMethods[Scanner]):
     def changes(self, since: str | None = None, *, follow: bool = True, timeout: Duration = 30.0,
                 poll_interval: Duration = 0.5) -> AsyncChangeStream:
         """Return the table's change stream for `async for`, with the arguments and errors of the synchronous client."""
-        from kudu_storage.client.change_stream import AsyncChangeStream
-
         return AsyncChangeStream(self, since, follow, timeout, poll_interval)
 
     def scan_token_builder(self) -> ScanTokenBuilder:

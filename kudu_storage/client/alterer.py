@@ -1,8 +1,6 @@
 """Alterations of a table, with kudu-python's API: they are recorded first, and then applied by alter()."""
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Self
+from typing import Any, Self
 
 from kudu_storage.client.cluster.masters import (
     ADD_DROP_RANGE_PARTITIONS,
@@ -19,9 +17,7 @@ from kudu_storage.schema.raw_cells import default_cell_of
 from kudu_storage.schema.rules import COMPRESSIONS, ENCODINGS
 from kudu_storage.schema.schema import AUTO_INCREMENTING_NAME, ColumnSchema
 from kudu_storage.table.wire_conditions import VERSION_COLUMN
-
-if TYPE_CHECKING:
-    from kudu_storage.client.table import Table
+lazy from kudu_storage.client.table import Table
 
 # kudu.master.AlterTableRequestPB.StepType
 _ADD_COLUMN, _DROP_COLUMN, _RENAME_COLUMN, _ALTER_COLUMN, _ADD_RANGE, _DROP_RANGE = range(1, 7)

@@ -8,8 +8,6 @@
  F5  A blocking caller that is interrupted does not wait for responses. A cancelled task sends nothing more, and its
      table's later writes wait for them. A batch that another thread is still encoding belongs to that thread alone.
 """
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine
 from concurrent.futures import Future

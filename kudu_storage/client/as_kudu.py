@@ -1,10 +1,11 @@
 """Lets programs that `import kudu` use this package unchanged."""
-from __future__ import annotations
-
 import importlib
 import sys
 import types
 from typing import Final
+
+lazy from kudu_storage import client
+lazy from kudu_storage.schema import row_values
 
 _MODULES: Final = ("client", "compat", "errors", "schema", "util", "version")
 # Constants are words in kudu_storage.client, and these numbers in kudu-python.
@@ -25,9 +26,6 @@ def install_as_kudu() -> types.ModuleType:
     Call it before the first `import kudu`. Constants are numbers there, and schemas are refused where kudu-python
     refuses them, in build(). Clients get `strict_values=False` by default.
     """
-    from kudu_storage import client
-    from kudu_storage.schema import row_values
-
     kudu = types.ModuleType("kudu", client.__doc__)
     kudu.__path__ = []
     vars(kudu).update({name: getattr(client, name) for name in client.__all__}, **_NUMBERS)

@@ -2,12 +2,9 @@
 
 An operation is a coroutine here. One client runs it on its own event loop, and the other awaits it.
 """
-from __future__ import annotations
-
 import contextlib
 import datetime
 from collections.abc import Iterable, Mapping
-from typing import TYPE_CHECKING
 
 from kudu_storage.client.cluster.access import connection_options
 from kudu_storage.client.cluster.addresses import parse_addresses
@@ -28,10 +25,8 @@ from kudu_storage.schema.schema import Schema
 from kudu_storage.table.conditions import version_column_in
 from kudu_storage.table.evolution import alterations_to_open, for_a_new_table
 from kudu_storage.table.wire_conditions import VERSION_COLUMN
-
-if TYPE_CHECKING:
-    from kudu_storage.client.client import Client
-    from kudu_storage.rpc.certificate_files import Tls
+lazy from kudu_storage.client.client import Client
+lazy from kudu_storage.rpc.certificate_files import Tls
 
 
 @unlisted("settings")

@@ -5,19 +5,13 @@
      be another column, so its operations start a new batch.
  B3  A new batch starts when one reaches BATCH_BYTES or WRITE_ROWS_MAX, because servers reject larger requests.
 """
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
 
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.write_conditions import BatchConditions
 from kudu_storage.common.limits import WRITE_ROWS_MAX
 from kudu_storage.table.atomic_batch import BATCH_BYTES, TOO_LARGE
-
-if TYPE_CHECKING:
-    from kudu_storage.client.cluster.tables import TableInfo
-    from kudu_storage.client.operations import WriteOperation
-
+lazy from kudu_storage.client.cluster.tables import TableInfo
+lazy from kudu_storage.client.operations import WriteOperation
 
 
 class Batch:

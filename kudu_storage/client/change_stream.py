@@ -1,8 +1,6 @@
 """The change streams of the synchronous and the asyncio client. cluster/change_feed.py does their work."""
-from __future__ import annotations
-
 import asyncio
-from typing import TYPE_CHECKING, Self
+from typing import Self
 
 from kudu_storage._native.base.uninterrupted import finalizer
 from kudu_storage.background.tasks import start_task
@@ -14,10 +12,8 @@ from kudu_storage.client.cluster.change_feed import ChangeFeed
 from kudu_storage.client.keep_alive_thread import keep_alive_thread_of
 from kudu_storage.common.pacer import Pacer
 from kudu_storage.common.times import Duration
-
-if TYPE_CHECKING:
-    from kudu_storage.client import aio
-    from kudu_storage.client.table import Table
+lazy from kudu_storage.client import aio
+lazy from kudu_storage.client.table import Table
 
 _closing: set[asyncio.Task[None]] = set()
 

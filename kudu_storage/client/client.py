@@ -4,15 +4,13 @@
     table = client.table("metrics")
     table.upsert_arrow(frame)
 """
-from __future__ import annotations
-
 import datetime
 import os
 import sys
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping, Sequence
 from concurrent.futures import Future
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, Final, Self
+from typing import Any, Final, Self
 
 from kudu_storage._native.base.uninterrupted import uninterrupted
 from kudu_storage.client.alterer import TableAlterer
@@ -52,10 +50,9 @@ from kudu_storage.rpc.certificate_files import Tls
 from kudu_storage.schema.partial_row import PartialRow
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.predicates import Predicate
-
-if TYPE_CHECKING:
-    from kudu_storage.query.connection import Database, SqlConnection
-
+lazy from kudu_storage.client.sql_catalog import WritableClusterCatalog
+lazy from kudu_storage.query.connection import Database, SqlConnection
+lazy from kudu_storage.query.lost_effects import run_alone
 
 ENCRYPTION_OPTIONAL, ENCRYPTION_REQUIRED_REMOTE, ENCRYPTION_REQUIRED = range(3)
 FLUSH_AUTO_SYNC, FLUSH_AUTO_BACKGROUND, FLUSH_MANUAL = "sync", "background", "manual"
@@ -340,9 +337,6 @@ class Client(BaseClient):
 
     def _sql(self, query: str, params: object, at: int | datetime.datetime | None, strings_as_binary: bool,
              **options: Any) -> Any:
-        from kudu_storage.client.sql_catalog import WritableClusterCatalog
-        from kudu_storage.query.lost_effects import run_alone
-
         timestamp = None if at is None else hybrid_time_of(at)
         database = self._database.get()
         return run_alone(database, WritableClusterCatalog(self), query, params, timestamp, strings_as_binary, **options)
@@ -357,9 +351,6 @@ class Client(BaseClient):
         Raises:
             MissingExtra: duckdb is not installed.
         """
-        from kudu_storage.client.sql_catalog import WritableClusterCatalog
-        from kudu_storage.query.connection import Database, SqlConnection
-
         timestamp = None if at is None else hybrid_time_of(at)
         return SqlConnection(Database(), WritableClusterCatalog(self), timestamp, strings_as_binary, writable=writable,
                              dry_run=dry_run, check_first=check_first)
@@ -370,8 +361,6 @@ async def _called[Result](function: Callable[[], Result]) -> Result:
 
 
 def _new_database() -> Database:
-    from kudu_storage.query.connection import Database
-
     return Database()
 
 

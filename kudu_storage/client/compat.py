@@ -1,6 +1,4 @@
 """The names of kudu-python's `kudu.compat`, which programs written for both Python 2 and 3 import."""
-from __future__ import annotations
-
 import unittest
 from decimal import Decimal
 

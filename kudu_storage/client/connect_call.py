@@ -1,6 +1,4 @@
 """kudu.connect(), which creates a client from hosts and ports."""
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Any
 

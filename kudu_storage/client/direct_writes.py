@@ -1,18 +1,13 @@
 """One request of row operations that a table writes and waits for."""
-from __future__ import annotations
-
 from collections.abc import Callable
-from typing import TYPE_CHECKING
 
 from kudu_storage.client.cluster.attempts import Attempt
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.refused_rows import conditions_of
-
-if TYPE_CHECKING:
-    from kudu_storage.client.cluster.tables import TableInfo
-    from kudu_storage.client.cluster.writer import SentWrite, Writer, Written
-    from kudu_storage.rpc.connection import Reply
-    from kudu_storage.table.row_writes import RowRequest
+lazy from kudu_storage.client.cluster.tables import TableInfo
+lazy from kudu_storage.client.cluster.writer import SentWrite, Writer, Written
+lazy from kudu_storage.rpc.connection import Reply
+lazy from kudu_storage.table.row_writes import RowRequest
 
 
 class DirectWrite:

@@ -1,8 +1,6 @@
 """Predicts which rows a cluster's table would reject, as far as a client can tell without writing."""
-from __future__ import annotations
-
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from kudu_storage._native.rows.request import RowBatch
 from kudu_storage.client.cluster import statuses
@@ -18,9 +16,7 @@ from kudu_storage.rpc.proxy import CallOptions
 from kudu_storage.schema.row_codec import CELL_BYTES_DEFAULT_MAX, RowOp
 from kudu_storage.table.outcomes import WriteReport
 from kudu_storage.table.trial import TrialTarget
-
-if TYPE_CHECKING:
-    from kudu_storage.client.cluster.cluster import Cluster
+lazy from kudu_storage.client.cluster.cluster import Cluster
 
 # A dry run needs no tablet server, so it does not wait long for one.
 _FLAG_TIMEOUT_S_MAX: Final = 5.0

@@ -1,6 +1,4 @@
 """kudu-python's `kudu.errors`. The classes are those of kudu_storage.errors."""
-from __future__ import annotations
-
 from kudu_storage.errors import (
     KuduAborted,
     KuduBadStatus,

@@ -4,20 +4,16 @@ The client's event loop runs only during calls, so the timers of cluster/keep_al
 them. The thread runs the loop for a moment at short intervals, and closes the scans whose readers were dropped. It
 exists only while a scan has scanners on servers.
 """
-from __future__ import annotations
-
 import asyncio
 import threading
 import weakref
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import Final, Protocol
 
 from kudu_storage.client.cluster.keep_alive import KEEP_ALIVE_INTERVAL_S
 from kudu_storage.errors import KuduStorageError
-
-if TYPE_CHECKING:
-    from kudu_storage.client.client import Client
-    from kudu_storage.client.cluster.cluster import Cluster
+lazy from kudu_storage.client.client import Client
+lazy from kudu_storage.client.cluster.cluster import Cluster
 
 _PERIOD_S: Final = KEEP_ALIVE_INTERVAL_S / 2
 _RUN_S: Final = 0.002

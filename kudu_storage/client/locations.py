@@ -1,6 +1,4 @@
 """Tablets, their replicas and their servers, with kudu-python's API."""
-from __future__ import annotations
-
 from kudu_storage.client.cluster.tablets import Tablet, TabletServer
 
 

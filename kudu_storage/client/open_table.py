@@ -1,11 +1,9 @@
 """The metadata of an open table, shared by the synchronous and the asyncio client."""
-from __future__ import annotations
-
 import contextlib
 import datetime
 from collections.abc import Coroutine, Hashable, Iterable, Mapping
 from functools import cached_property
-from typing import TYPE_CHECKING, Any, Self
+from typing import Any, Self
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage._native.rows.request import RowBatch
@@ -32,10 +30,8 @@ from kudu_storage.table import predicates
 from kudu_storage.table.key_ranges import KeyRanges, WantedRange
 from kudu_storage.table.missing_columns import Columns, missing_columns
 from kudu_storage.table.operations import Record, WriteOperation
-
-if TYPE_CHECKING:
-    from kudu_storage.client.cluster.cluster import Cluster
-    from kudu_storage.client.cluster.tables import TableInfo
+lazy from kudu_storage.client.cluster.cluster import Cluster
+lazy from kudu_storage.client.cluster.tables import TableInfo
 
 
 class Column(predicates.Column):

@@ -1,8 +1,6 @@
 """Single-row write operations, as in kudu-python. Pure."""
-from __future__ import annotations
-
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any, ClassVar, Final
+from typing import Any, ClassVar, Final
 
 from kudu_storage.common.listing import unlisted
 from kudu_storage.schema.origins import Changes
@@ -10,9 +8,8 @@ from kudu_storage.schema.partial_row import PartialRow, Record
 from kudu_storage.schema.records import prepared
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.table.conditions import expectation
+lazy from kudu_storage.client.table import Table
 
-if TYPE_CHECKING:
-    from kudu_storage.client.table import Table
 
 @unlisted("condition", "is_applied", "op", "row", "table")
 class WriteOperation:

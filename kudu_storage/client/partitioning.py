@@ -2,8 +2,6 @@
 
     Partitioning().add_hash_partitions(["host"], 4).set_range_partition_columns(["time"])
 """
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any, Final, Self
 

@@ -1,6 +1,4 @@
 """Per-row errors of a write response, with the keys of the rejected rows. Pure."""
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from kudu_storage._native.applying.commit_writer import FailedRow

@@ -4,23 +4,19 @@
  P2  A pass that was closed before its end raises an error, so it cannot be mistaken for a complete one. Only for a
      thread that has stopped the pass itself does it end quietly.
 """
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections import deque
 from collections.abc import Iterator
 from operator import length_hint
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.table_scan import TableScan
 from kudu_storage.client.keep_alive_thread import keep_alive_thread_of
 from kudu_storage.errors import ClusterError
-
-if TYPE_CHECKING:
-    from kudu_storage.client.client import Client
+lazy from kudu_storage.client.client import Client
 
 # After a batch that takes little time to use, a reader of all rows waits so long for the other tablets' responses. A
 # short scan then ends in one run of the event loop, and starts no keep-alive thread.

@@ -1,10 +1,8 @@
 """A cluster's tables as sources for query engines."""
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage.client.cluster.deadlines import Deadline
@@ -22,12 +20,10 @@ from kudu_storage.errors import ClusterError, KuduNotFound
 from kudu_storage.query.source import ReadPoint, Source
 from kudu_storage.table.predicates import Predicate
 from kudu_storage.table.rankings import Ranking, key_direction
-
-if TYPE_CHECKING:
-    from kudu_storage.client.client import Client
-    from kudu_storage.client.cluster.tablets import Tablet
-    from kudu_storage.client.settings import ClientSettings
-    from kudu_storage.client.table import Table
+lazy from kudu_storage.client.client import Client
+lazy from kudu_storage.client.cluster.tablets import Tablet
+lazy from kudu_storage.client.settings import ClientSettings
+lazy from kudu_storage.client.table import Table
 
 # Four times a scanner's default saves a fifth of the CPU time on both sides.
 _BATCH_BYTES: Final = 4 * MIB

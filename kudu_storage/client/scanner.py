@@ -12,8 +12,6 @@
      in kudu-python.
  U5  A loop that calls close() once it has enough rows is not a second use either. It ends as if those were the last.
 """
-from __future__ import annotations
-
 import datetime
 import threading
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -56,10 +54,9 @@ from kudu_storage.table.methods import ScanReads
 from kudu_storage.table.predicates import Predicates, predicates_in
 from kudu_storage.table.result import DtypeBackend, ScanResult, pandas_frame
 from kudu_storage.table.scan_position import ScanPosition, not_ordered
-
-if TYPE_CHECKING:
-    from kudu_storage.client.table import Table
-    from kudu_storage.table.protocols import ScannerProtocol
+lazy from kudu_storage._native.columns.arrow import ArrowStream
+lazy from kudu_storage.client.table import Table
+lazy from kudu_storage.table.protocols import ScannerProtocol
 
 # Listed in the order of kudu-python's numbers.
 READ_MODES: Final = {"latest": LATEST, "snapshot": AT_SNAPSHOT, "read_your_writes": YOUR_WRITES}
@@ -490,8 +487,6 @@ class Scanner(BaseScanner["Table"], ScanReads):
 
     def __arrow_c_stream__(self, requested_schema: object = None) -> object:
         """The rows that are left, batch by batch, as they are asked for."""
-        from kudu_storage._native.columns.arrow import ArrowStream
-
         self._require_rows_unread()
         return ArrowStream(self._spec.columns, self._streamed()).__arrow_c_stream__(requested_schema)
 

@@ -7,8 +7,6 @@ it. A schema that only Kudu's masters reject is rejected by build().
 If this package is installed as `kudu` (as_kudu.py), build() behaves like Kudu's client: it rejects the first kind, and
 builds the second.
 """
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import Any, Final

@@ -21,8 +21,6 @@
      its batch may be unfinished.
 Threads may share a session.
 """
-from __future__ import annotations
-
 import asyncio
 import logging
 import os
@@ -59,12 +57,10 @@ from kudu_storage.table.conditions import values_of
 from kudu_storage.table.methods import ERROR_LIMIT
 from kudu_storage.table.operations import FlushMode
 from kudu_storage.table.outcomes import error_of_row
-
-if TYPE_CHECKING:
-    from kudu_storage.client.client import Client
-    from kudu_storage.client.cluster.attempts import Attempt
-    from kudu_storage.rpc.connection import Reply
-    from kudu_storage.table.protocols import SessionProtocol
+lazy from kudu_storage.client.client import Client
+lazy from kudu_storage.client.cluster.attempts import Attempt
+lazy from kudu_storage.rpc.connection import Reply
+lazy from kudu_storage.table.protocols import SessionProtocol
 
 _log = logging.getLogger(__name__)
 FLUSH_MODES: Final[tuple[FlushMode, ...]] = ("sync", "background", "manual")        # by kudu-python's numbers

@@ -1,22 +1,17 @@
 """The arguments of a client without its secrets, so that another process can connect in the same way."""
-from __future__ import annotations
-
 import weakref
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
 
 from kudu_storage.client.cluster import statuses
-
-if TYPE_CHECKING:
-    from kudu_storage.client.client import Client
-    from kudu_storage.rpc.certificate_files import Tls
+lazy from kudu_storage.client.client import Client
+lazy from kudu_storage.rpc.certificate_files import Tls
 
 
 @dataclass(frozen=True, slots=True)
 class ClientSettings:
     """A client's picklable settings. They record whether there was a JSON Web Token, never the token."""
 
-    client_class: type[Client]
+    client_class: "type[Client]"
     masters: tuple[str, ...]
     admin_timeout_ms: float | None
     rpc_timeout_ms: float | None
@@ -26,7 +21,7 @@ class ClientSettings:
     trusted_certificates: tuple[str | bytes, ...]
     has_jwt: bool
     strict_values: bool | None = None
-    tls: Tls | None = None
+    tls: "Tls | None" = None
 
     def shared_client(self) -> Client:
         """Return a client with these settings, the same one while it is in use. Raises KuduBadStatus."""

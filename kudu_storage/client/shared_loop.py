@@ -15,8 +15,6 @@ runs the loop until its own result is ready. Threads that call meanwhile wait fo
  L6  The loop stands still between calls. After a pause it polls its sockets before a direct call is sent, or that would
      use a connection which its server has closed long ago.
 """
-from __future__ import annotations
-
 import asyncio
 import math
 import threading

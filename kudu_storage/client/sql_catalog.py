@@ -1,6 +1,4 @@
 """A cluster's tables as the targets of SQL statements."""
-from __future__ import annotations
-
 import functools
 from typing import Any, Final
 

@@ -1,11 +1,9 @@
 """Executes DDL statements on a cluster. It sends only Kudu's own requests, and waits until they have taken effect."""
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Sequence
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from kudu_storage.client import sql_definitions as definitions
 from kudu_storage.client.alterer import TableChanges
@@ -33,9 +31,7 @@ from kudu_storage.query.ddl.time_zones import Evaluator
 from kudu_storage.query.sql_text import script_of
 from kudu_storage.schema.partition import Partition
 from kudu_storage.schema.schema import Schema
-
-if TYPE_CHECKING:
-    from kudu_storage.client.client import Client
+lazy from kudu_storage.client.client import Client
 
 # The default of --max_create_tablets_per_ts. A table with more tablets gets its further ranges by an alteration.
 _NEW_TABLETS_MAX: Final = 60

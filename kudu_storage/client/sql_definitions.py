@@ -1,6 +1,4 @@
 """Converts the clauses of DDL statements into the schemas, partitions and properties that masters take."""
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace

@@ -4,22 +4,18 @@ T1  The two clients exchange their latest timestamps around each statement, so e
     For that, the asyncio client also looks for new ranges after a statement that may have written.
 T2  A cancelled call ends only when its statement has stopped, so nothing more is sent afterwards.
 """
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import threading
 from collections.abc import Callable, Mapping
 from concurrent import futures  # Its ThreadPoolExecutor cannot be imported after the main thread has ended.
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from kudu_storage.background.blocking import in_thread
 from kudu_storage.client.client import Client
 from kudu_storage.client.cluster.cluster import Cluster
 from kudu_storage.errors import TabletClosed
-
-if TYPE_CHECKING:
-    from kudu_storage.query.connection import SqlConnection
+lazy from kudu_storage.query.connection import SqlConnection
 
 # Interrupts repeat, because a query that begins clears them.
 _INTERRUPT_INTERVAL_S: Final = 0.05

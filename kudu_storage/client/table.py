@@ -1,6 +1,4 @@
 """An open table of the synchronous client: row operations, bulk writes and scans."""
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, NoReturn, Self
@@ -27,15 +25,15 @@ from kudu_storage.table.outcomes import WriteReport
 from kudu_storage.table.result import Row, object_of
 from kudu_storage.table.row_changes import RowChange
 from kudu_storage.table.row_writes import Outcomes, RowRequest, TableBase
-
-if TYPE_CHECKING:
-    from kudu_storage.changes import ChangeStream
-    from kudu_storage.client.client import Client
-    from kudu_storage.client.cluster.tables import TableInfo
-    from kudu_storage.client.session import Session
-    from kudu_storage.client.settings import ClientSettings
-    from kudu_storage.query.source import Source
-    from kudu_storage.table.protocols import TableProtocol
+lazy from kudu_storage.changes import ChangeStream
+lazy from kudu_storage.client.change_stream import TableChangeStream
+lazy from kudu_storage.client.client import Client
+lazy from kudu_storage.client.cluster.tables import TableInfo
+lazy from kudu_storage.client.scan_source import TableSource
+lazy from kudu_storage.client.session import Session
+lazy from kudu_storage.client.settings import ClientSettings
+lazy from kudu_storage.query.source import Source
+lazy from kudu_storage.table.protocols import TableProtocol
 
 
 @with_defaults(TableBase, BlockingTable, timeout=30.0)
@@ -180,8 +178,6 @@ class Table(OpenTable, BlockingTable[Scanner, WriteOperation], Scannable):
             CheckpointExpired: While iterating, if `since` is older than the table's history.
             KuduBadStatus: While iterating. It is KuduNotFound if the table was dropped.
         """
-        from kudu_storage.client.change_stream import TableChangeStream
-
         return TableChangeStream(self, since, follow, timeout, poll_interval)
 
     def scan_token_builder(self) -> ScanTokenBuilder:
@@ -189,8 +185,6 @@ class Table(OpenTable, BlockingTable[Scanner, WriteOperation], Scannable):
         return ScanTokenBuilder(self)
 
     def _scan_source(self) -> Source:
-        from kudu_storage.client.scan_source import TableSource
-
         return TableSource(self)
 
     def __reduce__(self) -> tuple[Any, ...]:

@@ -1,6 +1,4 @@
 """kudu-python's TimeDelta: a duration in nanoseconds. Pure."""
-from __future__ import annotations
-
 from functools import total_ordering
 
 

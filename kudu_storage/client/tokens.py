@@ -2,11 +2,10 @@
 
 A token is a kudu.client.ScanTokenPB, which the Java and C++ clients write and read as well.
 """
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any
+from typing import Any
+lazy from typing import Self
 
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.addresses import Address
@@ -24,15 +23,11 @@ from kudu_storage.protos import pb
 from kudu_storage.schema.partial_row import PartialRow, Record
 from kudu_storage.schema.partition import Partition
 from kudu_storage.table.partition_pruner import Pruner
-
-if TYPE_CHECKING:
-    from typing import Self
-
-    from kudu_storage.client import aio
-    from kudu_storage.client.client import Client
-    from kudu_storage.client.cluster.cluster import Cluster
-    from kudu_storage.client.settings import ClientSettings
-    from kudu_storage.client.table import Table
+lazy from kudu_storage.client import aio
+lazy from kudu_storage.client.client import Client
+lazy from kudu_storage.client.cluster.cluster import Cluster
+lazy from kudu_storage.client.settings import ClientSettings
+lazy from kudu_storage.client.table import Table
 
 _LEADER, _FOLLOWER = 1, 0           # kudu.consensus.RaftPeerPB.Role
 

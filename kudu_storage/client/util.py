@@ -1,6 +1,4 @@
 """Conversions of kudu-python's `kudu.util`. Pure."""
-from __future__ import annotations
-
 import datetime
 from decimal import Context, Decimal, getcontext
 from typing import Any, Final

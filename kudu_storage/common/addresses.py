@@ -1,6 +1,4 @@
 """Parses "host:port" addresses, for clients, servers and tools. Pure."""
-from __future__ import annotations
-
 from ipaddress import AddressValueError, IPv6Address
 from typing import Final
 

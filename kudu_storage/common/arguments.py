@@ -1,6 +1,4 @@
 """Validation of arguments at the public API, with uniform error messages. Pure."""
-from __future__ import annotations
-
 import datetime
 import os
 from collections.abc import Iterable, Mapping, Sequence

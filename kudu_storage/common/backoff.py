@@ -1,6 +1,4 @@
 """Exponential backoff: a delay that doubles after each failure, up to a limit. Pure."""
-from __future__ import annotations
-
 from typing import Final
 
 _DOUBLINGS_MAX: Final = 64      # Every delay has reached its limit long before; more could overflow a float.

@@ -1,6 +1,4 @@
 """What a backup reports while it runs and when it has finished. Pure."""
-from __future__ import annotations
-
 import datetime
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass

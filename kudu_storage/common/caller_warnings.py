@@ -1,6 +1,4 @@
 """Warnings that name the line of the program which called the package."""
-from __future__ import annotations
-
 import inspect
 import warnings
 

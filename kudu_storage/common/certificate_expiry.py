@@ -1,6 +1,4 @@
 """When and how to warn that a certificate expires, for servers, their pages and the doctor. Pure."""
-from __future__ import annotations
-
 import time
 from typing import Final
 

@@ -1,6 +1,4 @@
 """Turns the operating system's errors into DiskErrors that keep their errno. Pure."""
-from __future__ import annotations
-
 import contextlib
 import errno
 from collections.abc import Iterator

@@ -1,6 +1,4 @@
 """Hybrid time: Kudu's timestamps (clock/hybrid_clock.cc). An int: microseconds since 1970 << 12 | logical counter."""
-from __future__ import annotations
-
 import operator
 import time
 from datetime import UTC, datetime, timedelta

@@ -1,6 +1,4 @@
 """Limits that lengths from disk or the network are checked against before allocating. Names end with their unit."""
-from __future__ import annotations
-
 from typing import Final
 
 KIB: Final = 1024

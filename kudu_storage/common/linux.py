@@ -1,6 +1,4 @@
 """Constants of Linux that a Python lacks if it was built against an old C library, as many of conda's are."""
-from __future__ import annotations
-
 from typing import Final
 
 CLOCK_BOOTTIME: Final = 7

@@ -4,8 +4,6 @@ Such a name is shared with other modules of this project, or was released and mu
 replaced, so reading an attribute costs what it did. tests/tidy/test_public_classes.py checks that each name is either
 documented or unlisted.
 """
-from __future__ import annotations
-
 from abc import ABCMeta
 from collections.abc import Callable, Iterable
 

@@ -1,5 +1,4 @@
 """What a majority of a Raft configuration's voters is. Pure."""
-from __future__ import annotations
 
 
 def majority_size(voter_count: int) -> int:

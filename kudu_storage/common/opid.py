@@ -1,6 +1,4 @@
 """OpId, the identifier of one operation in a replicated log, and AppliedPoint."""
-from __future__ import annotations
-
 from typing import NamedTuple
 
 

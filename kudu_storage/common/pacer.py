@@ -1,6 +1,4 @@
 """Keeps an `async for` whose items are all ready from holding its event loop."""
-from __future__ import annotations
-
 import time
 import types
 from collections.abc import Generator

@@ -1,6 +1,4 @@
 """Formatting of tables and counts for reports and web pages. Pure."""
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 

@@ -1,6 +1,4 @@
 """The clock by which ranges and rows expire. No step of a wall clock can advance it (docs/decisions/0030)."""
-from __future__ import annotations
-
 import time
 from typing import Final, NamedTuple, Self
 

@@ -1,6 +1,4 @@
 """Which errors report a shortage of disk space, file descriptors or memory. Pure."""
-from __future__ import annotations
-
 import errno
 from typing import Final
 

@@ -1,6 +1,4 @@
 """Byte sizes such as "8MiB", as people write and read them, and integer arguments. Pure."""
-from __future__ import annotations
-
 import operator
 import re
 from typing import Any, Final

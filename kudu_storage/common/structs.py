@@ -4,8 +4,6 @@
 compares, hashes, prints and pickles as a dataclass does, and `replace()`, `fields()` and `asdict()` take it. Public
 classes stay dataclasses, because programs inspect their signatures and derive from them.
 """
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import MISSING, FrozenInstanceError, dataclass, field, fields
 from reprlib import recursive_repr

@@ -1,6 +1,4 @@
 """The files that a tablet copy transfers, and their identifiers. Pure."""
-from __future__ import annotations
-
 from enum import Enum
 from typing import NamedTuple
 

@@ -1,6 +1,4 @@
 """Lets the timeout of a public method, or the cancellation of a task, end the waits that are deep within a call."""
-from __future__ import annotations
-
 import contextlib
 import math
 import time

@@ -1,6 +1,4 @@
 """Durations and times as people write and read them. Pure. Hybrid times are in hybrid_time.py."""
-from __future__ import annotations
-
 import datetime
 import re
 from typing import Final, Literal

@@ -4,8 +4,6 @@ Plain data is None, booleans, numbers, strings, bytes and exceptions, and lists,
 A subclass, such as a named tuple, arrives as its base class. What JSON lacks is an object with one key that begins
 with "$", such as {"$bytes": "AAE="}.
 """
-from __future__ import annotations
-
 import base64
 import contextlib
 import json

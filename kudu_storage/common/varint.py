@@ -1,5 +1,4 @@
 """Protobuf's base-128 varints, for a few numbers at a time. Pure. Bulk work is native (_native/encoding)."""
-from __future__ import annotations
 
 
 def encode_varint(value: int) -> bytes:

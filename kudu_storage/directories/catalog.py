@@ -1,6 +1,4 @@
 """Reads the tables and tablets of a cluster from the system catalog in its masters' directories. Read-only."""
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Sequence
 from dataclasses import replace

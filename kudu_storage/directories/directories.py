@@ -3,8 +3,6 @@
 D1  Nothing is created, locked or changed, so the servers may be running.
 D2  Each query reads the files as they are then. Replayed tablets are kept for as long as their files do not change.
 """
-from __future__ import annotations
-
 import datetime
 import functools
 import logging

@@ -6,8 +6,6 @@ B2  An operation is known to be committed if it has a COMMIT, or if a majority o
 B3  A replica that cannot be opened gives way to the next best.
 B4  Rows that may lack an acknowledged write are refused, unless the caller allows that.
 """
-from __future__ import annotations
-
 import contextlib
 import logging
 import os

@@ -5,8 +5,6 @@ S1  A tablet's log is replayed when a query needs the tablet, unless its files a
 S2  A scan fails before its first row if its predicates do not exclude every missing part of the table.
 S3  Stores are read by column id, so a replica with an older schema version gives the same columns as the others.
 """
-from __future__ import annotations
-
 import contextlib
 import copy
 import logging

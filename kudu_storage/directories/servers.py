@@ -3,8 +3,6 @@
 All roots of a server have an `instance` file with its uuid, and each shows its role by what it holds. So the WAL,
 metadata and data roots of many servers can be given in any order, or by a directory above them.
 """
-from __future__ import annotations
-
 import logging
 import os
 from collections.abc import Iterable, Iterator

@@ -1,6 +1,4 @@
 """A table in servers' directories, for DuckDB, polars and pyarrow."""
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import NoReturn
 

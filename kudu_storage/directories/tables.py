@@ -6,8 +6,6 @@ T2  Without a catalog, the superblock with the highest schema version gives the 
     to be missing if another hash bucket of its range is present. Tombstones and incomplete copies count as absent.
 T3  Without a catalog, a range that no replica covers may or may not exist. It counts as missing too.
 """
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass

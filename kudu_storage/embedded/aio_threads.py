@@ -5,8 +5,6 @@ A2  A write that was given up begins no further batch, and has ended before any 
     One that is reading a stream's source counts as ended, because that may never return.
 A3  A call that was given up stops waiting for the owner or for a transaction, so it does not delay the program's exit.
 """
-from __future__ import annotations
-
 import asyncio
 import threading
 import time

@@ -1,6 +1,4 @@
 """The object that `AsyncTablet.transaction()` returns. A Transaction does its work, call by call, in one thread."""
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from concurrent import futures  # Its ThreadPoolExecutor cannot be imported after the main thread has ended.

@@ -1,16 +1,13 @@
 """What transactions and SQL use of the `Tablet` that has made them. A program's subclass may override these methods."""
-from __future__ import annotations
-
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import Any, Protocol
 
-if TYPE_CHECKING:
-    from kudu_storage.embedded.backends.base import TabletBackend
-    from kudu_storage.schema.schema import Schema
-    from kudu_storage.table.methods import OnError
-    from kudu_storage.table.outcomes import WriteReport
-    from kudu_storage.table.predicates import Column, Predicates
-    from kudu_storage.tablet.scans.scanner import Scanner
+lazy from kudu_storage.embedded.backends.base import TabletBackend
+lazy from kudu_storage.schema.schema import Schema
+lazy from kudu_storage.table.methods import OnError
+lazy from kudu_storage.table.outcomes import WriteReport
+lazy from kudu_storage.table.predicates import Column, Predicates
+lazy from kudu_storage.tablet.scans.scanner import Scanner
 
 
 class PublicTablet(Protocol):

@@ -1,10 +1,8 @@
 """An open tablet as a source for query engines."""
-from __future__ import annotations
-
 import functools
 import os
 from collections.abc import Iterator, Sequence
-from typing import TYPE_CHECKING, Any, Final, cast
+from typing import Any, Final, cast
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage.embedded.backends.options import TabletSettings
@@ -13,13 +11,12 @@ from kudu_storage.table.predicates import Predicate
 from kudu_storage.table.rankings import Ranking
 from kudu_storage.table.trial import TrialTarget
 from kudu_storage.tablet.writes.sole_leader import SoleLeader
-
-if TYPE_CHECKING:
-    from kudu_storage.embedded.ports import PublicTablet
-    from kudu_storage.embedded.shared.guest_writes import GuestLeader
-    from kudu_storage.query.ddl import DdlResult, Listing, Statement
-    from kudu_storage.schema.row_codec import RowOp
-    from kudu_storage.tablet.scans.scanner import Scanner
+lazy from kudu_storage.embedded.ports import PublicTablet
+lazy from kudu_storage.embedded.shared.guest_writes import GuestLeader
+lazy from kudu_storage.embedded.sql_ddl import run_ddl
+lazy from kudu_storage.query.ddl import DdlResult, Listing, Statement
+lazy from kudu_storage.schema.row_codec import RowOp
+lazy from kudu_storage.tablet.scans.scanner import Scanner
 
 _THREADS_MAX: Final = 8
 
@@ -96,6 +93,4 @@ class TabletCatalog:
                            version_column=self._tablet._backend.version_column)
 
     def run_ddl(self, statement: Statement, time_zone: str, query_schema: Any = None) -> DdlResult | Listing:
-        from kudu_storage.embedded.sql_ddl import run_ddl
-
         return run_ddl(self._tablet, statement, time_zone)

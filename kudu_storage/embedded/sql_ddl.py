@@ -1,7 +1,5 @@
 """Executes DDL statements on an embedded tablet, which can alter its columns and show its definition."""
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from kudu_storage.errors import NotFound, Unsupported
 from kudu_storage.fs.superblock import read_superblock
@@ -11,9 +9,7 @@ from kudu_storage.query.ddl.listings import formatted_description, partition_lis
 from kudu_storage.query.ddl.names import find_name
 from kudu_storage.query.ddl.table_text import create_table_text
 from kudu_storage.query.ddl.time_zones import Evaluator
-
-if TYPE_CHECKING:
-    from kudu_storage.embedded.ports import PublicTablet
+lazy from kudu_storage.embedded.ports import PublicTablet
 
 _NO_RANGES: Final = "an embedded tablet has no range partitions"
 # The reason and the advice for each statement that needs a cluster.

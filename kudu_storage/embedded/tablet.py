@@ -2,8 +2,6 @@
 
 backends/base.py declares what a backend does, and write_path.py has the steps of a write.
 """
-from __future__ import annotations
-
 import contextlib
 import datetime
 import os
@@ -90,11 +88,14 @@ from kudu_storage.wal.options import (
 )
 from kudu_storage.wal.repository_port import check_restoring
 from kudu_storage.wal.retention import RetentionPolicy
-
-if TYPE_CHECKING:
-    from kudu_storage.changes import ChangeStream
-    from kudu_storage.query.source import Source
-    from kudu_storage.table.protocols import TableProtocol
+lazy from kudu_storage.changes import ChangeStream
+lazy from kudu_storage.embedded.backup.file_system import back_up_tablets
+lazy from kudu_storage.embedded.scan_source import TabletCatalog, TabletSource
+lazy from kudu_storage.embedded.shared.backend import SharedTabletBackend, open_shared
+lazy from kudu_storage.query.connection import Database
+lazy from kudu_storage.query.lost_effects import run_alone
+lazy from kudu_storage.query.source import Source
+lazy from kudu_storage.table.protocols import TableProtocol
 
 _log = get_logger(__name__)
 _Path = str | os.PathLike[str]
@@ -184,8 +185,6 @@ class Tablet(BlockingTable[Scanner, WriteOperation], Scannable):
         check_not_a_node(roots.wal_root)
         check_shared(shared, read_only=False, disk=disk, timeout=timeout)
         if shared:
-            from kudu_storage.embedded.shared.backend import open_shared  # Other tablets start faster without it.
-
             return Tablet(open_shared(
                 roots, fs_metadata_dir, options, timeout, is_new=True, must_create=True, schema=schema,
                 table_name=table_name, tablet_id=tablet_id, history_seconds=history_seconds,
@@ -300,8 +299,6 @@ class Tablet(BlockingTable[Scanner, WriteOperation], Scannable):
                     cls.open, path, tablet_id=tablet_id, table_name=table_name, fs_data_dirs=fs_data_dirs,
                     fs_metadata_dir=fs_metadata_dir, disk=disk, shared=shared, timeout=timeout, **options))
             if shared:
-                from kudu_storage.embedded.shared.backend import open_shared  # Other tablets start faster without it.
-
                 if schema is None:
                     choose(roots, tablet_id, table_name)        # No file is made in a directory that has no such table.
                 return Tablet(open_shared(roots, fs_metadata_dir, options, timeout, is_new=schema is not None,
@@ -483,10 +480,6 @@ class Tablet(BlockingTable[Scanner, WriteOperation], Scannable):
 
         The arguments and errors are those of `Client.sql()`. It pushes down more than DuckDB's own connections can.
         """
-        from kudu_storage.embedded.scan_source import TabletCatalog
-        from kudu_storage.query.connection import Database
-        from kudu_storage.query.lost_effects import run_alone
-
         wals = os.path.join(self.path, WALS)
         database: Database = vars(self).setdefault(
             "_database", PerProcess(lambda: Database(may_spill=key_for_writing(wals) is None))).get()
@@ -495,8 +488,6 @@ class Tablet(BlockingTable[Scanner, WriteOperation], Scannable):
                          dry_run=dry_run, check_first=check_first)
 
     def _scan_source(self) -> Source:
-        from kudu_storage.embedded.scan_source import TabletSource
-
         return TabletSource(self)
 
     # -- writing -------------------------------------------------------------------------------------------------------
@@ -738,8 +729,6 @@ class Tablet(BlockingTable[Scanner, WriteOperation], Scannable):
             WaitTimeout: Compactions kept replacing blocks before they were copied.
             DiskError: A file operation failed, for example for lack of space.
         """
-        from kudu_storage.embedded.backup.file_system import back_up_tablets
-
         if self.closed:
             raise TabletClosed("the tablet is closed", advice="Tablet.open(), or kudu_storage.backup_directory()")
         if not self._is_read_only:
@@ -773,8 +762,6 @@ class TableAlterer(SchemaAlterer):
 
 def _unpickled(*arguments: Any) -> Tablet:
     """Open a shared tablet from its pickle."""
-    from kudu_storage.embedded.shared.backend import SharedTabletBackend
-
     return Tablet(SharedTabletBackend(*arguments))
 
 

@@ -1,12 +1,10 @@
 """The object that `Tablet.transaction()` returns. Its work is done by a StagedWrite, here or in the tablet's owner."""
-from __future__ import annotations
-
 import functools
 import threading
 import warnings
 import weakref
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Final, NoReturn
+from typing import Any, Final, NoReturn
 
 from kudu_storage._native.base.guarded_block import GuardedBlock
 from kudu_storage._native.base.step_lock import StepLock
@@ -22,9 +20,7 @@ from kudu_storage.table.predicates import Column, Predicates
 from kudu_storage.table.result import Row, ScanResult, object_of
 from kudu_storage.tablet.scans.open_scan import Wanted
 from kudu_storage.tablet.writes.open_transactions import OPEN_TRANSACTIONS, AsyncBlock, require_no_transaction
-
-if TYPE_CHECKING:
-    from kudu_storage.embedded.ports import PublicTablet
+lazy from kudu_storage.embedded.ports import PublicTablet
 
 # Looking up an enum's member for each row is slow.
 _INSERT: Final = RowOp.INSERT

@@ -14,8 +14,6 @@
 The leader is a `SoleLeader`. In a guest of a shared tablet it is a `GuestLeader`, which has the owner do steps 4 to 6.
 Lists, statements, sessions, frames and transactions fill their own batches, and take the same steps 4 to 6.
 """
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

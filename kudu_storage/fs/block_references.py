@@ -1,6 +1,4 @@
 """Lists the blocks that a superblock references, in the order of Kudu's tools. Pure."""
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

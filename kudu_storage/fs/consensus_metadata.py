@@ -6,8 +6,6 @@ I2  When `write_consensus_metadata` returns, the new state survives a crash.
 
 The pending configuration is not stored here. It is in the log until it is committed.
 """
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Sequence
@@ -45,7 +43,7 @@ class ConsensusMetadata:
     voted_for: str | None               # in current_term
     opid_index: int                     # index of the operation that made the configuration, or OPID_INDEX_NONE
     peers: tuple[Peer, ...]
-    message: pb.ConsensusMetadataPB = field(repr=False, compare=False)
+    message: "pb.ConsensusMetadataPB" = field(repr=False, compare=False)
 
     @property
     def voters(self) -> tuple[Peer, ...]:

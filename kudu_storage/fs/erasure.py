@@ -3,8 +3,6 @@
 E1  Nothing is deleted unless all that the directories contain belongs to one server.
 E2  The instance files go first. So no server starts with its old UUID and only a part of its votes and logs.
 """
-from __future__ import annotations
-
 import contextlib
 import os
 import re

@@ -10,8 +10,6 @@ was only unmounted (blocks/log_manager.L5).
 
 Does blocking I/O. May not touch: the contents of blocks.
 """
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Iterator

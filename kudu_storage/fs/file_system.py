@@ -6,8 +6,6 @@ F2  A check never writes. A repair holds the locks of the data directories.
 
 Does blocking I/O. May not touch: the contents of blocks, logs.
 """
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import os

@@ -1,6 +1,4 @@
 """The `instance` file: which server a directory belongs to. Does blocking I/O."""
-from __future__ import annotations
-
 import os
 from typing import Final
 

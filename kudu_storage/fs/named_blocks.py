@@ -3,8 +3,6 @@ needed.
 
 Does blocking I/O, and writes nothing.
 """
-from __future__ import annotations
-
 from collections.abc import Collection
 from dataclasses import field
 from pathlib import Path

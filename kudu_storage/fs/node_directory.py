@@ -1,6 +1,4 @@
 """Recognizes the directory of a node, which has the roots of a master and of a tablet server. Read-only."""
-from __future__ import annotations
-
 from pathlib import Path
 
 from kudu_storage.errors import InvalidArgument

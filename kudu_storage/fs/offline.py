@@ -1,6 +1,4 @@
 """Opens the directories of a stopped server for a repair command. Does blocking I/O."""
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final

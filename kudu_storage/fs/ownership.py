@@ -3,8 +3,6 @@
 Other users need no such guard: the kernel refuses them, unless the owner has chosen to share the directories.
 Does blocking I/O.
 """
-from __future__ import annotations
-
 import os
 import pwd
 import stat

@@ -5,8 +5,6 @@
     --fs_metadata_dir  consensus-meta and tablet-meta; by default the first data root if that has a
                        tablet-meta directory (servers before 1.6 kept it there), otherwise the WAL root
 """
-from __future__ import annotations
-
 import os
 from collections.abc import Iterable
 from dataclasses import dataclass

@@ -5,8 +5,6 @@
     ROOT/set-aside/<tablet id>.repair/<number>/ likewise, with the files that a repair or an opening has taken out
     LOG/set-aside/log/<number>/                 the same for a log that belongs to no root
 """
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

@@ -1,6 +1,4 @@
 """The superblock of one replica: schema, partition, flushed rowsets and data state. Does blocking I/O."""
-from __future__ import annotations
-
 import os
 from dataclasses import field
 from typing import Final
@@ -46,7 +44,7 @@ class Superblock:
     rowsets: tuple[RowSetMetadata, ...]
     tablet_data_state: str              # a name of kudu.tablet.TabletDataState
     orphaned_blocks: tuple[int, ...]    # ids of blocks to delete that may be gone already
-    message: pb.TabletSuperBlockPB = field(repr=False, compare=False)
+    message: "pb.TabletSuperBlockPB" = field(repr=False, compare=False)
 
     @property
     def is_ready(self) -> bool:

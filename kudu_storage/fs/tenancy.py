@@ -13,8 +13,6 @@ S3  Blocks are deleted as garbage only if a crashed operation provably created t
 Thread-safe, and stays consistent whatever a signal handler raises. An opener waits for other openers, and for a last
 tenant that is closing. Does blocking I/O. May not touch: logs, the contents of blocks.
 """
-from __future__ import annotations
-
 import _thread
 import contextlib
 import functools

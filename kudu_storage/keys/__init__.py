@@ -1,6 +1,4 @@
 """Keys for encryption at rest: where they come from, and how they are replaced. See docs/encryption.md."""
-from __future__ import annotations
-
 from contextlib import AbstractContextManager
 
 from kudu_storage.fs.files.key_providers import ClusterKey

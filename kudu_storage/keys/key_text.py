@@ -1,6 +1,4 @@
 """Reads a cluster key from a file or from the output of a command. No error quotes either. All functions block."""
-from __future__ import annotations
-
 import base64
 import codecs
 import os

@@ -2,8 +2,6 @@
 
 It follows no redirects and uses no proxy, because a response holds the server key.
 """
-from __future__ import annotations
-
 import base64
 import contextlib
 import json

@@ -1,15 +1,11 @@
 """Turns the encryption flags of servers and offline tools into a key provider."""
-from __future__ import annotations
-
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
 
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.fs.files.key_providers import ClusterKey, KeyProvider
 from kudu_storage.keys.key_text import read_key_file, run_key_command
-
-if TYPE_CHECKING:
-    from kudu_storage.rpc.negotiation.keytab import Keytab
+lazy from kudu_storage.keys.kms import KmsProvider
+lazy from kudu_storage.rpc.negotiation.keytab import Keytab
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,8 +28,6 @@ class KeyOptions:
             raise InvalidArgument("specify only one of --encryption_key_file, --encryption_key_cmd and "
                                   "--encryption_key_provider=ranger-kms")
         if uses_kms:
-            from kudu_storage.keys.kms import KmsProvider  # HTTP and TLS take long to import.
-
             return KmsProvider(urls, self.encryption_cluster_key_name, keytab)
         if self.encryption_key_file:
             return ClusterKey(read_key_file(self.encryption_key_file, allow_world_readable=allow_world_readable))

@@ -10,8 +10,6 @@ A header does not show which server key wraps it, so a rotation is journaled. Ea
 
 Kudu takes the key from the root that sorts first, so that root is the first in step 2 and the last in step 4.
 """
-from __future__ import annotations
-
 import contextlib
 import os
 import stat

@@ -1,6 +1,4 @@
 """Runs a command that a flag names, and reads its short output. It blocks."""
-from __future__ import annotations
-
 import os
 import selectors
 import subprocess

@@ -3,8 +3,6 @@
 The files are those of the kernel's admin-guide/cgroup-v2.rst, admin-guide/cgroup-v1/memory.rst and
 scheduler/sched-bwc.rst.
 """
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterator

@@ -1,6 +1,4 @@
 """Whether the process is running out of file descriptors."""
-from __future__ import annotations
-
 import contextlib
 import os
 import resource

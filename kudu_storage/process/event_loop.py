@@ -1,13 +1,8 @@
 """The event loop that runs in the current thread. Asking for it does not import asyncio."""
-from __future__ import annotations
-
 import sys
-from typing import TYPE_CHECKING
+lazy from asyncio import AbstractEventLoop
 
 from kudu_storage.errors import Unsupported
-
-if TYPE_CHECKING:
-    from asyncio import AbstractEventLoop
 
 
 def current_loop() -> AbstractEventLoop | None:

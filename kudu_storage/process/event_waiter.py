@@ -1,6 +1,4 @@
 """An eventfd for which a greenlet can wait, and which native code or any thread can signal."""
-from __future__ import annotations
-
 import errno
 import os
 from typing import Self

@@ -1,6 +1,4 @@
 """Lazy imports of optional packages, with one error message for each that is missing."""
-from __future__ import annotations
-
 from typing import Any
 
 from kudu_storage.errors import MissingExtra

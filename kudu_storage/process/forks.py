@@ -1,6 +1,4 @@
 """What a forked child has to forget, also if a host program such as uWSGI forks without running Python's fork hooks."""
-from __future__ import annotations
-
 import _thread
 import os
 import threading

@@ -1,6 +1,4 @@
 """How many cores this process may use."""
-from __future__ import annotations
-
 import functools
 import math
 import os

@@ -1,6 +1,4 @@
 """How much memory this process may use: the machine's, or the limit of its control group."""
-from __future__ import annotations
-
 import os
 
 from kudu_storage.process.control_groups import memory_limits

@@ -2,8 +2,6 @@
 
 Nothing here has an effect in a program that imports the package, since its interpreter is not ours to tune.
 """
-from __future__ import annotations
-
 import atexit
 import contextlib
 import gc

@@ -3,8 +3,6 @@
 A child's copy of a socket would keep a port in use after its parent has closed it, and would hide the parent's death
 from its peers. The child's descriptors stay valid, because their owners may still close them.
 """
-from __future__ import annotations
-
 import _socket
 import _thread
 import contextlib

@@ -11,8 +11,6 @@ X4  An object is closed before those that it uses. That is the newest first, but
     because they may use objects that are newer than themselves.
 X5  A process whose sessions could not be written exits with 120, as Python does if it cannot flush its own streams.
 """
-from __future__ import annotations
-
 import atexit
 import os
 import sys
@@ -20,6 +18,7 @@ import threading
 import weakref
 from collections.abc import Callable, Iterable
 from typing import Any, ClassVar, Final, NoReturn
+lazy from multiprocessing import current_process, parent_process
 
 from kudu_storage.process.forks import after_fork_in_child
 
@@ -168,8 +167,6 @@ def _is_worker() -> bool:
     """A fork server's worker imports its modules before it knows its parent, while it is `_inheriting`."""
     if "multiprocessing" not in sys.modules:
         return False
-    from multiprocessing import current_process, parent_process
-
     return parent_process() is not None or hasattr(current_process(), "_inheriting")
 
 

@@ -1,6 +1,4 @@
 """The state of another process, as /proc shows it."""
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Final
 

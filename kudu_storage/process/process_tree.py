@@ -2,8 +2,6 @@
 
 A process group would be simpler, but outside the foreground group, ssh and sudo cannot ask for a password.
 """
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

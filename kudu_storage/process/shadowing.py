@@ -1,7 +1,5 @@
 """Detects that a project's own package named `consensus`, a common name, shadows the one installed with this package.
 """
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager

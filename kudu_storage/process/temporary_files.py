@@ -1,6 +1,4 @@
 """Where large temporary files go."""
-from __future__ import annotations
-
 import contextlib
 import os
 import stat

@@ -1,5 +1,4 @@
 """Frees what an error that has been handled still refers to."""
-from __future__ import annotations
 
 
 def drop_tracebacks(error: BaseException | None) -> None:

@@ -1,6 +1,4 @@
 """The standard library as it was before gevent patched it, for code that needs the system's threads."""
-from __future__ import annotations
-
 import sys
 from types import ModuleType
 from typing import Any

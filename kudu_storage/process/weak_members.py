@@ -3,8 +3,6 @@
 weakref.WeakSet removes a member in Python code, where a Ctrl-C is dropped like any exception in a callback. Here the
 callback is a method of `set`, which runs no signal handler.
 """
-from __future__ import annotations
-
 import weakref
 from collections.abc import Iterator
 

@@ -6,19 +6,18 @@ classes with their static types; `message_class` is for names that are known onl
 
 May not touch: any file but its own package data. Thread-safe.
 """
-from __future__ import annotations
-
 import _thread
 from functools import cache
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
+lazy from collections.abc import Collection
 
-if TYPE_CHECKING:
-    from collections.abc import Collection
-
-    from google.protobuf.descriptor import Descriptor, FileDescriptor
-    from google.protobuf.descriptor_pool import DescriptorPool
-    from google.protobuf.message import Message
+lazy from google.protobuf import descriptor_pb2, descriptor_pool
+lazy from google.protobuf.descriptor import Descriptor, FileDescriptor
+lazy from google.protobuf.descriptor_pool import DescriptorPool
+lazy from google.protobuf.message import Message
+lazy from google.protobuf.message_factory import GetMessageClass
+lazy from google.protobuf.unknown_fields import UnknownFieldSet
 
 __all__ = ["enum_name", "enum_number", "file_descriptor_set", "message_class", "missing_fields", "unknown_fields"]
 
@@ -74,8 +73,6 @@ def unknown_fields(message: Message) -> Collection[Any]:
 
 @cache
 def _unknown_field_set() -> Any:
-    from google.protobuf.unknown_fields import UnknownFieldSet
-
     return UnknownFieldSet
 
 
@@ -97,8 +94,6 @@ def _load() -> DescriptorPool:
             f"kudu_storage/protos/{_DESCRIPTORS} is missing: the package was not built. Install it with pip, or in a "
             "checkout run: python setup.py build_descriptors --inplace (needs grpcio-tools)"
         ) from None
-    from google.protobuf import descriptor_pb2, descriptor_pool
-
     loaded = descriptor_pool.DescriptorPool()
     for file in descriptor_pb2.FileDescriptorSet.FromString(data).file:
         loaded.AddSerializedFile(file.SerializeToString())
@@ -116,8 +111,6 @@ def _message_class(full_name: str) -> type[Message]:
     Protobuf leaves those to the garbage collector, and returns one even while another thread is collecting it. The
     process then crashes when that message is used.
     """
-    from google.protobuf.message_factory import GetMessageClass
-
     with _lock:
         wanted: list[Descriptor | None] = [pool().FindMessageTypeByName(full_name)]
         while wanted:

@@ -4,14 +4,10 @@ A class is created when it is first used, so an annotation costs nothing at run 
 type stub (stub_generator.py), with which mypy checks every field. Name a nested message in annotations only: not
 every protobuf runtime makes it an attribute of its parent. Thread-safe.
 """
-from __future__ import annotations
 
-from typing import TYPE_CHECKING
+lazy from google.protobuf.message import Message
 
 from kudu_storage.protos import full_message_name, message_class
-
-if TYPE_CHECKING:
-    from google.protobuf.message import Message
 
 
 def __getattr__(name: str) -> type[Message]:

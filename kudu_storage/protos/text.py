@@ -9,19 +9,16 @@ Fields come in the order of their numbers, then what the schema does not know. A
 printed twice in a row, like two C strings side by side: the real tool does that when redaction is off, and a
 comparison of outputs shows it. Works for messages of any pool.
 """
-from __future__ import annotations
-
 import base64
 import math
 import struct
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any
+from typing import Any
+
+lazy from google.protobuf.descriptor import FieldDescriptor
+lazy from google.protobuf.message import DecodeError, Message
 
 from kudu_storage.protos import message_class, unknown_fields
-
-if TYPE_CHECKING:
-    from google.protobuf.descriptor import FieldDescriptor
-    from google.protobuf.message import Message
 
 __all__ = ["debug_string", "escape_bytes", "json_string", "plain_dict", "short_debug_string"]
 
@@ -256,8 +253,6 @@ def _print_unknown_set(fields: Any, indent: str | None, depth: int, out: list[st
 
 def _as_message(data: bytes) -> Message | None:
     """Bytes read as a message without known fields, or None if they cannot be one."""
-    from google.protobuf.message import DecodeError
-
     if not data:
         return None
     empty = message_class("kudu.tserver.PingRequestPB")()

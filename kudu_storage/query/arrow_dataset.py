@@ -4,8 +4,6 @@ D1  pyarrow applies the whole filter again to the rows that a scan returns, so p
 D2  Arrow's C++ code cannot call a dataset that is written in Python. Functions that bypass the methods below, such as
     Scanner.from_dataset(), get an error from the C++ base object: never a crash, and never an empty result.
 """
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 

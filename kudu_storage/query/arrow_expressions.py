@@ -4,8 +4,6 @@ That form is an Arrow IPC file with one row. The schema's metadata lists the nod
 "field_ref", "literal", "options" and "end". The values of "literal" and "options" are indexes of columns.
 Source: Serialize() in Arrow's cpp/src/arrow/compute/expression.cc.
 """
-from __future__ import annotations
-
 import ctypes
 import sys
 from collections.abc import Iterator

@@ -1,6 +1,4 @@
 """A source whose STRING and VARCHAR columns are BINARY. Engines need text to be UTF-8, and Kudu does not."""
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import Any, cast

@@ -5,11 +5,9 @@ H2  The query runs again for the rows that have changed, at a new snapshot. That
     one query at a time.
 H3  Of an UPSERT's rows with one key, the first is checked, and the others follow it without a condition.
 """
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable, Iterable, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from kudu_storage._native.columns.arrow import ArrowStream
 from kudu_storage._native.columns.block import ColumnBlock
@@ -21,9 +19,7 @@ from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.table.operations import KINDS
 from kudu_storage.table.outcomes import WriteReport
 from kudu_storage.table.row_changes import Statement
-
-if TYPE_CHECKING:
-    from kudu_storage.query.connection import SqlConnection
+lazy from kudu_storage.query.connection import SqlConnection
 
 type Key = tuple[Any, ...]
 

@@ -2,8 +2,6 @@
 
 A name counts only if it leaves no doubt. The columns that views, files, CTEs and subqueries return are unknown.
 """
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 from typing import Final, NamedTuple
 

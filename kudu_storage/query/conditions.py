@@ -7,8 +7,6 @@ C2  A value is compared only if the column can hold exactly that value, so no en
 C3  DuckDB and polars sort NaN above all numbers, while a predicate never matches it. So their lower bounds on a
     floating-point column are pushed down only beside a predicate that excludes NaN for them too.
 """
-from __future__ import annotations
-
 import datetime
 import math
 import struct

@@ -8,8 +8,6 @@ V2  All tables of a query are read at one snapshot, and so are all queries of a 
 V3  A name that could mean two tables, or two columns, because DuckDB ignores case, is an error and never a guess.
 V4  A statement has its effect or is refused, whether it is given to the connection or to one of its relations.
 """
-from __future__ import annotations
-
 import ctypes
 import difflib
 import functools
@@ -42,6 +40,7 @@ from kudu_storage.query.sql_text.targets import Write
 from kudu_storage.query.table_names import TableNames
 from kudu_storage.query.writes import OWN_SCHEMAS, Scope, refuse_database_copy, refuse_write
 from kudu_storage.schema.schema import Schema
+lazy from kudu_storage.query.arrow_dataset import SourceDataset
 
 _UNKNOWN_TABLE: Final = re.compile(r'Catalog Error: Table with name "?(.+?)"? does not exist.*\n(Did you mean .*\n)?')
 # The methods of a relation that write to the name in their first argument, and the statements that they stand for.
@@ -456,8 +455,6 @@ class SqlConnection:
             rows = self._connection.from_arrow(scanned)
         else:
             import_pyarrow()
-            from kudu_storage.query.arrow_dataset import SourceDataset
-
             scanned, first = SourceDataset(source, self._snapshots.current), 1
             # DuckDB asks a dataset for its schema only once.
             watch = self._connection.from_arrow(BindWatch(source.schema, self._snapshots))

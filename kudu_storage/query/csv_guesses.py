@@ -4,8 +4,6 @@ G1  A guess that leaves out a line or changes a value fails the statement, and t
 G2  A column that is only stored is read as text, and converted by the table's column.
 G3  Any other column has DuckDB's type, and is refused if that type changes one of its values.
 """
-from __future__ import annotations
-
 import os
 import re
 import shutil

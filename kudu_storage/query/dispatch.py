@@ -3,12 +3,10 @@
 D1  A statement is Kudu's only if its target can mean nothing else. Whatever is left to DuckDB passes writes.py.
 D2  No write to Kudu runs within DuckDB's transaction, because ROLLBACK would seem to undo it.
 """
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import cache
-from typing import TYPE_CHECKING, Any, NamedTuple, cast
+from typing import Any, NamedTuple, cast
 
 from kudu_storage.errors import InvalidArgument, KuduStorageError, Unsupported
 from kudu_storage.process.extras import import_duckdb
@@ -28,9 +26,7 @@ from kudu_storage.query.sql_text.script import TRANSACTION_KINDS
 from kudu_storage.query.writes import OWN_SCHEMAS
 from kudu_storage.schema.plain_values import is_local_time_utc
 from kudu_storage.schema.schema import Schema
-
-if TYPE_CHECKING:
-    from kudu_storage.query.connection import SqlConnection
+lazy from kudu_storage.query.connection import SqlConnection
 
 
 class Remainder(NamedTuple):

@@ -3,8 +3,6 @@
 DuckDB reads each Python object through a `duckdb._sources.ArrowScanSource`. That class is not public, so it is used
 only if it has the expected shape. Otherwise connections register a pyarrow dataset, which has no row estimate.
 """
-from __future__ import annotations
-
 import inspect
 import logging
 import sys

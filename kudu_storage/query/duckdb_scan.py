@@ -5,8 +5,6 @@ K2  DuckDB asks for the schema whenever it binds a table, by which `Snapshots` t
 K3  For count(*), DuckDB reads a table's first column. A connection therefore puts a placeholder there, which its view
     hides and which costs no transfer.
 """
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Sequence
 from dataclasses import replace

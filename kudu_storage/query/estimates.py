@@ -4,8 +4,6 @@ DuckDB orders joins by estimates, and assumes that a filter leaves a fifth of a 
 forgets the filters that the source accepts, and it asks for the row count before it offers them. So they are predicted
 from the query's tree. A wrong prediction costs only time.
 """
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

@@ -2,8 +2,6 @@
 
 By default DuckDB infers types from the first 20,480 rows. If those have only integers, it reads a later 2.60 as 3.
 """
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Callable, Collection, Iterator, Mapping

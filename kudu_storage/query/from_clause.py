@@ -8,8 +8,6 @@ F1  An input has a table only if each of its rows is one row of that table, and 
 F2  A condition lists an input as reducible if the result stays the same without the rows of that input for which the
     condition cannot hold. The preserved side of an outer join is not reducible by the join's own condition.
 """
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple

@@ -4,8 +4,6 @@ Python runs signal handlers only in the main thread, and DuckDB lets it do so on
 join that compares all pairs of rows, can take hours. So a thread learns of the signal through Python's wakeup
 descriptor, and interrupts the connection.
 """
-from __future__ import annotations
-
 import contextlib
 import functools
 import os

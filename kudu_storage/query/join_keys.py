@@ -9,8 +9,6 @@ J2  It must give the same rows as that input does in the query. So it consists o
     known to be repeatable, and reads only Kudu's tables, at the query's snapshot, and the connection's own.
 J3  It has the names as the query wrote them. One that means something outside its input makes it fail, and is harmless.
 """
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 

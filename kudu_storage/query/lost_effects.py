@@ -4,8 +4,6 @@ The `sql()` calls of a client come from any thread, so each has its own connecti
 A temporary table or a setting of the connection is therefore refused, unless a later statement of the call uses it.
 A statement that only undoes an earlier one of the call, such as the DROP of its temporary table, loses nothing.
 """
-from __future__ import annotations
-
 import weakref
 from collections.abc import Callable, Sequence
 from typing import Any, Final

@@ -5,8 +5,6 @@ N1  The query is not rewritten, and DuckDB still filters, sorts, limits and aggr
 N2  A limit or a ranking counts only rows that satisfy the WHERE clause, so the scan must apply all of it. A conjunct
     that is not translated here is `unproven`, until DuckDB's plan shows that it leaves it to the scan.
 """
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from typing import Final

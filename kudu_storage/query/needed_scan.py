@@ -1,6 +1,4 @@
 """Scans a source for the rows that a query needs of it."""
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Final
 

@@ -6,8 +6,6 @@ P2  Needs assume DuckDB's own dialect, sort order and collation. A query gets no
 P3  A scan compares strings by their bytes. So the keys of a join are used only if their bound type has no collation.
 P4  A key query that fails must leave no trace. It would abort a transaction, so none runs within one.
 """
-from __future__ import annotations
-
 import datetime
 import functools
 import json

@@ -11,8 +11,6 @@ P4  Polars scans a frame once for each use in a query, and assumes that all scan
     starts, and a table with several uses is read in key order.
 P5  Before version 2, polars may keep a plan and run it much later. There each use has its own snapshot, in key order.
 """
-from __future__ import annotations
-
 import inspect
 import json
 import sys
@@ -22,6 +20,10 @@ from collections.abc import Callable, Iterator
 from itertools import islice
 from typing import Any, Final
 from weakref import WeakValueDictionary
+
+lazy import polars
+lazy from polars.exceptions import PolarsError
+lazy from polars.io.plugins import register_io_source
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage.errors import MissingExtra
@@ -99,8 +101,6 @@ def _planned_scan(source: Source, schema: Any) -> Any:
 
 def _scan(source: Source, schema: Any, start: Callable[[], ReadPoint | None]) -> Any:
     """Return a frame. `start` gives each scan its snapshot, or None if the rest of its query is unknown (P5)."""
-    from polars.io.plugins import register_io_source
-
     def read(columns: list[str] | None, condition: Any, row_count: int | None, _: int | None) -> Iterator[Any]:
         return _frames(source, columns, condition, row_count, start() or ReadPoint(None, [source.table_id]))
 
@@ -109,8 +109,6 @@ def _scan(source: Source, schema: Any, start: Callable[[], ReadPoint | None]) ->
 
 def _frames(source: Source, columns: list[str] | None, condition: Any, row_count: int | None,
             at: ReadPoint) -> Iterator[Any]:
-    import polars
-
     conditions = [] if condition is None else _conjuncts(condition)
     names = source.schema.names
     if columns is not None:
@@ -141,15 +139,11 @@ def _frames(source: Source, columns: list[str] | None, condition: Any, row_count
 
 def _has_frames_without_columns() -> bool:
     """Whether this version of polars can make a frame that has rows and no columns."""
-    import polars
-
     return "height" in inspect.signature(polars.DataFrame).parameters
 
 
 def _tree_of(expression: Any) -> dict[str, Any]:
     """The expression as polars serializes it; empty if it cannot."""
-    from polars.exceptions import PolarsError
-
     try:
         tree = json.loads(expression.meta.serialize(format="json"))
     except (PolarsError, TypeError, ValueError):
@@ -215,8 +209,6 @@ def _comparison(name: str, kind: TestKind, literal: Any) -> Condition:
 
 def _values(literal: Any) -> list[Any]:
     """Return the values of a literal, or of the list that it holds, in the types that `conditions` expects."""
-    import polars
-
     series = polars.select(literal).to_series()
     if series.dtype == polars.List:
         series = series.item()

@@ -4,8 +4,6 @@ A relation runs its statements on DuckDB's own connection, so `to_table()` or `q
 proxy would not do, because DuckDB and other libraries check a relation's real class. So each relation is given a
 subclass, as are those derived from it. Only DuckDB's public names are used.
 """
-from __future__ import annotations
-
 import functools
 import inspect
 from collections.abc import Callable, Mapping, Sequence

@@ -6,8 +6,6 @@ schema/bounds.py. A write refuses any other such value. A query gets that only f
 
 Text that is compared with a column of Kudu's is judged by the column's type. For any other, DuckDB's plan has the type.
 """
-from __future__ import annotations
-
 import datetime
 import re
 from collections.abc import Callable, Iterator

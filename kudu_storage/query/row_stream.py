@@ -1,6 +1,4 @@
 """Turns the result of a running query into a table's rows, a batch at a time. Every failure says how far they got."""
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final
 

@@ -5,13 +5,11 @@ O2  That query is bound once and run once, so its input may be a pipe. Its types
 O3  A statement that reads the rows that it writes is checked (checked_writes.py). Only the rows that other writers have
     changed meanwhile need another run.
 """
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, nullcontext, suppress
 from functools import cache
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from kudu_storage.errors import Unsupported
 from kudu_storage.process.extras import import_pyarrow
@@ -40,9 +38,7 @@ from kudu_storage.query.write_checks import check_rows, spool
 from kudu_storage.schema.arrow_types import STORED_TYPE
 from kudu_storage.schema.rules import AUTO_INCREMENTING_NAME
 from kudu_storage.schema.schema import ColumnSchema, Schema
-
-if TYPE_CHECKING:
-    from kudu_storage.query.connection import SqlConnection
+lazy from kudu_storage.query.connection import SqlConnection
 
 _BATCH_ROWS: Final = 16_384
 _RERUNS_S: Final = 30.0

@@ -4,18 +4,19 @@ DuckDB pushes projections and filters only into an instance of a class of its ow
 DuckDB to derive from that class. So once DuckDB is imported, a table's `__class__` names a subclass of both, as that of
 a proxy does. isinstance() honours it, and type() is unchanged.
 """
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any
 from weakref import WeakKeyDictionary
 
 from kudu_storage.common.listing import UnlistedInClass, unlisted
 from kudu_storage.process.extras import import_pyarrow
 from kudu_storage.query.duckdb_protocol import PROTOCOL_FIELDS, PROTOCOL_METHODS, joined_class, scan_base
-
-if TYPE_CHECKING:
-    from kudu_storage.query.snapshots import Snapshots
-    from kudu_storage.query.source import Source
+lazy from kudu_storage._native.columns.arrow import ArrowStream
+lazy from kudu_storage.query.arrow_dataset import SourceDataset
+lazy from kudu_storage.query.binary_strings import BinaryStrings
+lazy from kudu_storage.query.duckdb_scan import DuckDbScan
+lazy from kudu_storage.query.polars_source import lazy_frame
+lazy from kudu_storage.query.snapshots import Snapshots
+lazy from kudu_storage.query.source import Source
 
 # For the user's own DuckDB connections, by origin. They cannot be told apart, so one may renew the snapshot of another.
 _snapshots: WeakKeyDictionary[object, Snapshots] = WeakKeyDictionary()
@@ -29,8 +30,6 @@ class Scannable(metaclass=UnlistedInClass):
         raise NotImplementedError
 
     def _source_for_engine(self, strings_as_binary: bool) -> Source:
-        from kudu_storage.query.binary_strings import BinaryStrings
-
         return BinaryStrings(self._scan_source()) if strings_as_binary else self._scan_source()
 
     def scan_polars(self, *, strings_as_binary: bool = False) -> Any:
@@ -42,8 +41,6 @@ class Scannable(metaclass=UnlistedInClass):
         Raises:
             MissingExtra: polars is not installed.
         """
-        from kudu_storage.query.polars_source import lazy_frame
-
         return lazy_frame(self._source_for_engine(strings_as_binary))
 
     def to_dataset(self, *, strings_as_binary: bool = False) -> Any:
@@ -59,13 +56,9 @@ class Scannable(metaclass=UnlistedInClass):
             MissingExtra: pyarrow is not installed.
         """
         import_pyarrow()
-        from kudu_storage.query.arrow_dataset import SourceDataset
-
         return SourceDataset(self._source_for_engine(strings_as_binary))
 
     def __arrow_c_schema__(self) -> object:
-        from kudu_storage._native.columns.arrow import ArrowStream
-
         source = self._scan_source()
         _snapshots_of(source).bind()
         return ArrowStream(source.schema, ()).__arrow_c_schema__()
@@ -78,8 +71,6 @@ class Scannable(metaclass=UnlistedInClass):
 
 
 def _snapshots_of(source: Source) -> Snapshots:
-    from kudu_storage.query.snapshots import Snapshots
-
     return _snapshots.setdefault(source.origin, Snapshots(None))
 
 
@@ -92,8 +83,6 @@ class _DuckDbMember:
     def __get__(self, table: Scannable | None, owner: type) -> Any:
         if table is None or scan_base() is None:
             raise AttributeError(f"{owner.__name__!r} object has no attribute {self._name!r}")
-        from kudu_storage.query.duckdb_scan import DuckDbScan
-
         source = table._scan_source()
         return getattr(DuckDbScan(source, _snapshots_of(source), has_placeholder=False), self._name)
 

@@ -4,8 +4,6 @@ DuckDB binds a relation when it is made, and again when it runs. A bind reads fr
 the run would find a pipe empty. `execute()` binds once, but keeps the whole result in memory to return it as Arrow.
 So the relation reads one of two WITH queries, by the name in a variable: first a stand-in, and then the real one.
 """
-from __future__ import annotations
-
 import os
 import stat
 from collections.abc import Iterable, Mapping

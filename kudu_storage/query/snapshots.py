@@ -9,8 +9,6 @@ B3  A call can bind without running, to make a relation, while an earlier query 
 B4  DuckDB binds a table once for each of its uses, and a stream does not say which it serves. So the streams of a table
     learn what the query needs of it from its first bind until its second.
 """
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Collection
 from dataclasses import dataclass, field

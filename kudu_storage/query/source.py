@@ -6,11 +6,9 @@ Q3  A scan may be started in one thread and continued in others, one at a time. 
 Q4  Rows come in any order, unless the ReadPoint lists the table as ordered. Then they come tablet by tablet in key
     order, which depends neither on the projection, nor on the replica, nor on flushes and compactions.
 """
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
+from typing import Any, NamedTuple, Protocol
 
 from kudu_storage._native.base.step_lock import StepLock
 from kudu_storage._native.columns.block import ColumnBlock
@@ -19,10 +17,8 @@ from kudu_storage.schema.schema import Schema
 from kudu_storage.table.outcomes import WriteReport
 from kudu_storage.table.predicates import Predicate
 from kudu_storage.table.rankings import Ranking
-
-if TYPE_CHECKING:
-    from kudu_storage.query.ddl import DdlResult, Listing, Statement
-    from kudu_storage.table.trial import TrialTarget
+lazy from kudu_storage.query.ddl import DdlResult, Listing, Statement
+lazy from kudu_storage.table.trial import TrialTarget
 
 # Writes an Arrow stream to a table with the named row operation, and reports the rejected rows.
 type Sink = Callable[[Any, str], WriteReport]
@@ -125,7 +121,7 @@ class Target(NamedTuple):
     timeout_s: float | None     # of each of its requests
     source: Source
     write: Sink
-    destination: Callable[[RowOp], TrialTarget]
+    destination: "Callable[[RowOp], TrialTarget]"
 
 
 class WritableCatalog(Catalog, Protocol):

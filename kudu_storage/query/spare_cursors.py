@@ -6,8 +6,6 @@ U2  A kept connection refers to no table. DuckDB's references are hidden from th
     otherwise never be freed.
 U3  It serves only a query that names all its views. Each of them is then brought up to date, or dropped.
 """
-from __future__ import annotations
-
 import re
 from collections.abc import Set
 from contextlib import suppress

@@ -3,8 +3,6 @@
 X1  The tree is not a stable interface. So each reader lists the kinds of nodes and the fields that it knows, and takes
     any other node for one about which nothing is known. A new version of DuckDB can then cost time, but no rows.
 """
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Iterator, Mapping

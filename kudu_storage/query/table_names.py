@@ -3,8 +3,6 @@
 N1  DuckDB ignores case, so it can know only one of the tables whose names differ only in case. A connection keeps the
     first that a statement spells exactly, because its relations and stored queries look the name up again in each run.
 """
-from __future__ import annotations
-
 from collections.abc import Sequence, Set
 from typing import Final
 

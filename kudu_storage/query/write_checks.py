@@ -1,10 +1,8 @@
 """Checks all rows of a statement without writing any, for `dry_run` and `check_first`."""
-from __future__ import annotations
-
 import tempfile
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import RowError, RowErrors, RowExists, RowImmutable
@@ -18,9 +16,7 @@ from kudu_storage.schema.raw_cells import cell_of
 from kudu_storage.table.operations import KINDS
 from kudu_storage.table.outcomes import WriteReport, error_of_row
 from kudu_storage.table.trial import try_stream
-
-if TYPE_CHECKING:
-    from kudu_storage.query.connection import SqlConnection
+lazy from kudu_storage.query.connection import SqlConnection
 
 _ERRORS_MAX: Final = 1000
 _IN_MEMORY_BYTES_MAX: Final = 64 * MIB

@@ -3,8 +3,6 @@
 To DuckDB, Kudu's tables are temporary views beside an empty database in memory. So it accepts many statements that are
 meant for Kudu, and applies them to that database.
 """
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from typing import Final, NamedTuple
 

@@ -8,8 +8,6 @@ M2  A group that was stopped under load can have a replica whose log holds opera
 M3  A replica with any problem is not compared, because its missing rows would look like differences. The others are.
 M4  Columns that differ between the replicas are reported, and the rows are compared without them.
 """
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack

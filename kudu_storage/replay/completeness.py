@@ -1,9 +1,9 @@
 """Determines whether replay has recovered all rows of a replica, and if not, why. Does no I/O."""
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator
 from typing import Final
+
+lazy from google.protobuf.message import DecodeError
 
 from kudu_storage.common.opid import OpId
 from kudu_storage.protos import pb
@@ -56,8 +56,6 @@ def lacks_an_alter(read: ReadReplica) -> bool:
 
 def _pending_versions(read: ReadReplica) -> Iterator[int]:
     """Yield the schema versions of the ALTERs that are in the log and not applied."""
-    from google.protobuf.message import DecodeError
-
     for _, _, op_type, _, request, _ in read.replayer.window.operations():
         if op_type == ALTER_SCHEMA_OP and request is not None:
             with contextlib.suppress(DecodeError):      # The applier reports it.

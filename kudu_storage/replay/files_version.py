@@ -1,6 +1,4 @@
 """Tells whether another process has replaced a replica's files while they were being read. Read-only."""
-from __future__ import annotations
-
 import time
 from contextlib import suppress
 from pathlib import Path

@@ -1,6 +1,4 @@
 """Tells the repairs what a tablet has flushed: `fs check` reads no log, and `wal repair` no rowset. Read-only."""
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Iterator

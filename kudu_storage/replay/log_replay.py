@@ -5,14 +5,11 @@ impossible request, or a bug in this package.
 
     load_metadata -> find_log -> read_replica -> finish -> check_completeness -> shown_rows
 """
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from kudu_storage.errors import InvalidArgument, MissingOperations, NoSuchBlock, NotFound, ViewOutdated
 from kudu_storage.fs.blocks import BlockManager, open_block_manager
@@ -28,12 +25,10 @@ from kudu_storage.replay.report import ReplayReport
 from kudu_storage.replay.rowsets_on_disk import UNREADABLE, open_rowsets, store_problem
 from kudu_storage.replay.shown_rows import shown_rows
 from kudu_storage.wal.report import Problem
-
-if TYPE_CHECKING:
-    from kudu_storage._native.cfile.block_cache import BlockCache
-    from kudu_storage.replay.spill import ScratchSpace
-    from kudu_storage.tablet.stores.disk_rowset import DiskRowSet
-    from kudu_storage.wal.archive.history.continuation import Archive, Continuation
+lazy from kudu_storage._native.cfile.block_cache import BlockCache
+lazy from kudu_storage.replay.spill import ScratchSpace
+lazy from kudu_storage.tablet.stores.disk_rowset import DiskRowSet
+lazy from kudu_storage.wal.archive.history.continuation import Archive, Continuation
 
 
 @dataclass(slots=True)
@@ -115,10 +110,10 @@ class ReplayOptions:
     progress: Progress | None = None
     history_seconds: int | None = None
     with_checksum: bool = True
-    continuation: Continuation | None = None
+    continuation: "Continuation | None" = None
     allow_short_log: bool = False
     stops_at: bool = False
-    scratch: ScratchSpace | None = None
+    scratch: "ScratchSpace | None" = None
 
     def __post_init__(self) -> None:
         if self.include_pending and self.exclude_pending:

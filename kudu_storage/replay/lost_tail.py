@@ -7,18 +7,13 @@ before each superblock. Kudu does not by default, so a directory that Kudu wrote
 A rowset that holds a later timestamp than the log does not prove that. Timestamps are not ordered by index: a
 COMMIT_WAIT write is ahead of the writes that follow it, and its log segment may have been garbage-collected.
 """
-from __future__ import annotations
-
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
 
 from kudu_storage.common.hybrid_time import AHEAD_US_MAX, from_micros
 from kudu_storage.fs.superblock import Superblock
 from kudu_storage.replay.log._replayer import Replayer
 from kudu_storage.replay.rowsets_on_disk import newest_flushed
-
-if TYPE_CHECKING:
-    from kudu_storage.tablet.stores.disk_rowset import DiskRowSet
+lazy from kudu_storage.tablet.stores.disk_rowset import DiskRowSet
 
 
 def has_lost_commits(replayer: Replayer, superblock: Superblock, rowsets: Sequence[DiskRowSet]) -> bool:

@@ -1,6 +1,4 @@
 """Loads the metadata files that replay needs. Errors in them become problems in the report, not exceptions."""
-from __future__ import annotations
-
 from dataclasses import field
 
 from kudu_storage.common.structs import struct

@@ -6,8 +6,6 @@ G2  Its consumers are at their positions in the backup, or at the log's end if t
     Their positions count only up to its later truncations, after which the indexes stand for other entries.
 G3  Encrypted segments are written under new file keys (files/encryption.E1) and one server key, whichever they had.
 """
-from __future__ import annotations
-
 import contextlib
 import os
 from bisect import bisect_left

@@ -8,8 +8,6 @@ I3  Its log begins with operation 2, so that no later replay mistakes that log f
 I4  What the files do not record gets a default, and `unknown` says so.
     rebuild.B1, rebuild.B4, rebuild.B5, rebuild.B6 and rebuild.B7 hold.
 """
-from __future__ import annotations
-
 import os
 import secrets
 from collections.abc import Iterator

@@ -7,8 +7,6 @@ O2  Tablets that join an existing file system are written in place. Their ids ar
 O3  No new file has more readers than the source. What root writes belongs to the owner of the directory, or else to
     that of the source, or else to the service whose directory is the parent.
 """
-from __future__ import annotations
-
 import contextlib
 import os
 import stat

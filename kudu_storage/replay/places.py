@@ -1,6 +1,4 @@
 """Locates the rest of a replica's files when the user specifies only one directory. Read-only."""
-from __future__ import annotations
-
 import os
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
@@ -15,6 +13,7 @@ from kudu_storage.fs.files.presence import is_dir, is_file
 from kudu_storage.fs.superblock import read_superblock
 from kudu_storage.wal.missing_log import LOCK_NAME
 from kudu_storage.wal.reader import list_segments
+lazy from kudu_storage.fs.roots import server_roots
 
 _KINDS: Final = (WALS, CONSENSUS_META, TABLET_META)
 _NAMES_SHOWN: Final = 20
@@ -45,8 +44,6 @@ def chosen_tablets(directory: Path, tablet_id: str | None, fs_data_dirs: str | S
         return [TabletFiles(directory.absolute().name, directory.absolute())]       # a log without entries
     metadata_dir = None
     if fs_data_dirs or fs_metadata_dir:     # A server's metadata directory may be its first data root.
-        from kudu_storage.fs.roots import server_roots
-
         root = server_roots(directory, fs_data_dirs, fs_metadata_dir).metadata_root
         metadata_dir = None if root == Path(os.path.abspath(directory)) else root
     found = tablets_in(directory, metadata_dir=metadata_dir)

@@ -1,6 +1,4 @@
 """What a rebuild as of a time must check and say: whether it knows that time's columns, and what it leaves out."""
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple

@@ -7,11 +7,8 @@ L2  With the data directories, the rows are the flushed ones plus the log's late
     flushed store is corrupt, no row is shown.
 L3  A log that merely ends early, as after a power loss, is trusted. The rows are those that a starting server has.
 """
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import partial
-from typing import TYPE_CHECKING
 
 from kudu_storage._native.applying.targets import LiveRows, RowStores
 from kudu_storage._native.memrowset.memrowset import MemRowSet
@@ -36,10 +33,9 @@ from kudu_storage.replay.rowsets_on_disk import named_stores, newest_flushed
 from kudu_storage.tablet.stores.history import moment_text
 from kudu_storage.wal.report import Problem, SegmentReport
 from kudu_storage.wal.segment_writers import is_of_sole_voter
-
-if TYPE_CHECKING:
-    from kudu_storage.replay.spill import Spill
-    from kudu_storage.tablet.stores.disk_rowset import DiskRowSet
+lazy from kudu_storage.replay.spill import Spill
+lazy from kudu_storage.tablet.stores.disk_rowset import DiskRowSet
+lazy from kudu_storage.tablet.stores.flushed import note_deaths, store_to_replay
 
 
 @struct(frozen=True)
@@ -54,10 +50,10 @@ class ReadReplica:
     log: FoundLog
     driver: ReplayDriver
     rows: MemRowSet
-    rowsets: Sequence[DiskRowSet] | None
+    rowsets: "Sequence[DiskRowSet] | None"
     live: Sequence[LiveRows]
     report: ReplayReport
-    spill: Spill | None
+    spill: "Spill | None"
 
     @property
     def rowsets_to_scan(self) -> Sequence[DiskRowSet] | None:
@@ -146,8 +142,6 @@ def read_replica(log: FoundLog, superblock: Superblock | None, rowsets: Sequence
     (spill.rows if spill else rows).add_layout(schemas.layout)
     stores = []
     if rowsets:
-        from kudu_storage.tablet.stores.flushed import store_to_replay  # the replay of a log alone starts without it
-
         stores = [store_to_replay(rowset, with_bloom=with_blooms) for rowset in rowsets]
     live = [store.live for store in stores]
     replayer = Replayer(spill.rows if spill else rows, schemas.layout, named_stores(superblock),
@@ -188,8 +182,6 @@ def read_replica(log: FoundLog, superblock: Superblock | None, rowsets: Sequence
 def _note_deaths(rowsets: Sequence[DiskRowSet], live: Sequence[LiveRows]) -> None:
     """Mark the rows that are deleted in the rowsets' files, which only a search in all stores needs to know."""
     for rowset, rows in zip(rowsets, live, strict=True):
-        from kudu_storage.tablet.stores.flushed import note_deaths
-
         note_deaths(rowset, rows)
 
 

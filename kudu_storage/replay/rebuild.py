@@ -15,8 +15,6 @@ B6  The output is read back and compared with a replay of the source, by a hash 
     operation 1, it is also compared with a replay of the log alone, which assumes nothing about what was flushed.
 B7  Each replay keeps to the memory budget, however long the log is (spill.py).
 """
-from __future__ import annotations
-
 import contextlib
 import itertools
 import os
@@ -24,7 +22,7 @@ import shutil
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from kudu_storage._native.base.disk import Disk
 from kudu_storage._native.rows.mvcc import Snapshot
@@ -66,9 +64,7 @@ from kudu_storage.tablet.writes.log_messages import no_op, no_op_commit
 from kudu_storage.wal.log import Log
 from kudu_storage.wal.log_inspection import first_entries
 from kudu_storage.wal.reader import list_segments
-
-if TYPE_CHECKING:
-    from kudu_storage.wal.archive.history.continuation import Continuation
+lazy from kudu_storage.wal.archive.history.continuation import Continuation
 
 _NO_OP, _WRITE_OP = 1, 3
 

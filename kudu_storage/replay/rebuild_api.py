@@ -1,6 +1,4 @@
 """`kudu_storage.rebuild()`, which is `kudu-storage replay --rebuild` as a function."""
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack, closing

@@ -1,6 +1,4 @@
 """Decides how each replica or log is rebuilt, for `rebuild()` and `replay --rebuild`, and says what was done."""
-from __future__ import annotations
-
 import contextlib
 import os
 import secrets
@@ -94,7 +92,7 @@ class Rebuilding:
     new_keys: KeyProvider | None = None
     progress: Callable[[RebuildProgress], None] = lambda _: None
     default_name: str | None = None                                 # of a table whose files record none
-    default_config: pb.TableExtraConfigPB | None = None             # likewise
+    default_config: "pb.TableExtraConfigPB | None" = None             # likewise
     _table_ids: dict[str, str] = field(default_factory=dict)        # the new id of each old table
     _tablet_ids: list[str] = field(default_factory=list)            # of the tablets that were written
     _has_log: bool = False

@@ -2,11 +2,9 @@
 
 The effects of a crash or power loss are handled as a server handles them. Any other problem is raised.
 """
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import field, replace
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from kudu_storage._native.memrowset.memrowset import MemRowSet
 from kudu_storage._native.rows.layout import RowLayout
@@ -30,12 +28,10 @@ from kudu_storage.replay.superblock_age import require_current_superblock
 from kudu_storage.schema.schema import Schema
 from kudu_storage.tablet.stores.disk_rowset import DiskRowSet
 from kudu_storage.wal.log_warnings import warn
-
-if TYPE_CHECKING:
-    from kudu_storage._native.cfile.block_cache import BlockCache
-    from kudu_storage.protos import pb
-    from kudu_storage.replay.log_replay import Replay
-    from kudu_storage.replay.spill import Spill
+lazy from kudu_storage._native.cfile.block_cache import BlockCache
+lazy from kudu_storage.protos import pb
+lazy from kudu_storage.replay.log_replay import Replay
+lazy from kudu_storage.replay.spill import Spill
 
 _LEFT_BY_CRASHES: Final = ("torn_tail", "lost_tail")
 # Each operation that waits is needed, and its log's queue was bounded.
@@ -82,11 +78,11 @@ class RecoveredRows:
     auto_counter: int = 0           # the highest id of the auto-incrementing column that the applied operations show
     has_lost_commits: bool = False  # operations without a COMMIT may be in the rowsets (lost_tail.py)
     # The outcomes of multi-row transactions that the log shows and the superblock lacks, by id.
-    transactions: Mapping[int, pb.TxnMetadataPB] = field(default_factory=dict)
+    transactions: "Mapping[int, pb.TxnMetadataPB]" = field(default_factory=dict)
     # What ALTERs have set, if the log has some that the superblock lacks.
     table_name: str | None = None
-    extra_config: pb.TableExtraConfigPB | None = None
-    spill: Spill | None = None
+    extra_config: "pb.TableExtraConfigPB | None" = None
+    spill: "Spill | None" = None
 
 
 @struct(frozen=True)

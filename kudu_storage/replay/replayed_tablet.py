@@ -3,15 +3,12 @@ snapshot.
 
 Thread-safe: nothing changes after replay, and each scan is a new object. May not touch: the log.
 """
-from __future__ import annotations
-
 import os
 import threading
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from copy import copy
 from functools import partial
 from itertools import pairwise
-from typing import TYPE_CHECKING
 
 from kudu_storage._native.columns.row_checksum import checksum
 from kudu_storage._native.memrowset.row_scan import RowScan
@@ -22,12 +19,13 @@ from kudu_storage.replay.files_version import FilesVersion
 from kudu_storage.replay.rowsets_on_disk import UNREADABLE
 from kudu_storage.schema.schema import Schema
 from kudu_storage.tablet.stores.history import KeptHistory
-
-if TYPE_CHECKING:
-    from kudu_storage._native.columns.block import ColumnBlock
-    from kudu_storage._native.memrowset.memrowset import MemRowSet
-    from kudu_storage.fs.blocks import BlockManager
-    from kudu_storage.tablet.stores.disk_rowset import DiskRowSet
+lazy from kudu_storage._native.columns.arrow import ArrowStream
+lazy from kudu_storage._native.columns.block import ColumnBlock
+lazy from kudu_storage._native.columns.merge import BlockMerge
+lazy from kudu_storage._native.memrowset.memrowset import MemRowSet
+lazy from kudu_storage.fs.blocks import BlockManager
+lazy from kudu_storage.tablet.scans.tablet_scan import scan_stores, with_key_columns
+lazy from kudu_storage.tablet.stores.disk_rowset import DiskRowSet
 
 BATCH_ROWS = 4096
 _CHECKSUM_THREADS_MAX = 8
@@ -141,8 +139,6 @@ class ReplayedTablet:
     def _scan_layout(self, layout: RowLayout, at: int | None, batch_rows: int) -> Iterator[ColumnBlock]:
         if self._rowsets is None:
             return RowScan([self._rows], layout, [self._bound(at)], batch_rows)
-        from kudu_storage.tablet.scans.tablet_scan import scan_stores  # the replay of a log alone starts without it
-
         return self._explaining(partial(scan_stores, self._rowsets, [self._rows], layout, self._snapshot(at),
                                         tablet_schema=self.schema, ordered=True, batch_rows=batch_rows))
 
@@ -182,8 +178,6 @@ class ReplayedTablet:
             parts = min(len(os.sched_getaffinity(0)), _CHECKSUM_THREADS_MAX, self._rows.row_count // _THREAD_ROWS_MIN)
             return _summed([RowScan([self._rows], self._layout, [self._bound(at)], BATCH_ROWS, lower=lower, upper=upper)
                             for lower, upper in pairwise([None, *self._rows.cutting_keys(parts), None])])
-        from kudu_storage.tablet.scans.tablet_scan import scan_stores
-
         rows = total = 0
         # Scan in key order, so that a row that is live in two stores is detected.
         scan = partial(scan_stores, self._rowsets, [self._rows], self._layout, self._snapshot(at), ordered=True)
@@ -194,8 +188,6 @@ class ReplayedTablet:
 
     def __arrow_c_stream__(self, requested_schema: object = None) -> object:
         """The rows as an Arrow C stream: `pyarrow.table(tablet)`, `polars.DataFrame(tablet)`."""
-        from kudu_storage._native.columns.arrow import ArrowStream
-
         return ArrowStream(self.schema, self.scan()).__arrow_c_stream__(requested_schema)
 
     def _check_history(self, at: int | None) -> None:
@@ -231,8 +223,5 @@ def merged_scan(tablets: Sequence[ReplayedTablet],
     if all(t._rowsets is None for t in tablets):
         scan = RowScan([t._rows for t in tablets], layout, [t._bound(None) for t in tablets], batch_rows)
         return schema, iter(scan)
-    from kudu_storage._native.columns.merge import BlockMerge
-    from kudu_storage.tablet.scans.tablet_scan import with_key_columns
-
     wide, keys = with_key_columns(layout, schema)
     return schema, BlockMerge([t._scan_layout(wide, None, batch_rows) for t in tablets], wide.schema, keys, batch_rows)

@@ -7,8 +7,6 @@ I1  The anchors are the stores that the log's COMMITs refer to and the superbloc
 I2  In-memory sizes are those of the requests that made the changes. A running server needs somewhat more.
 I3  Anything unreadable becomes a problem in the result, and the rest is still reported.
 """
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path

@@ -1,6 +1,4 @@
 """The findings of a replay, as values, JSON and text. Pure."""
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from pathlib import Path

@@ -5,8 +5,6 @@ D2  Cells are compared, not checksums: checksums are summed, so two changes coul
 
 May not touch: files, except through the streams.
 """
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from typing import Final

@@ -1,8 +1,6 @@
 """Opens a replica's flushed rowsets for bootstrap, and determines how far back their history goes."""
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from kudu_storage._native.cfile.block_cache import BlockCache
 from kudu_storage._native.wal.named_stores import NamedStores
@@ -20,9 +18,7 @@ from kudu_storage.tablet.stores.history import (
 )
 from kudu_storage.tablet.stores.superblock_extras import stored_history_mark
 from kudu_storage.wal.report import Problem
-
-if TYPE_CHECKING:
-    from kudu_storage.tablet.stores.disk_rowset import DiskRowSet
+lazy from kudu_storage.tablet.stores.disk_rowset import DiskRowSet
 
 # Enough for key lookups of the log's rows; each block of a column is read once anyway.
 _CACHE_BYTES: Final = 64 * MIB
@@ -32,8 +28,6 @@ UNREADABLE: Final = (CorruptionError, DiskError, NoSuchBlock)
 
 def open_rowsets(superblock: Superblock, blocks: BlockManager, cache: BlockCache | None = None) -> list[DiskRowSet]:
     """Open the rowsets in the superblock's order. Raises as DiskRowSet.open."""
-    from kudu_storage.tablet.stores.disk_rowset import DiskRowSet  # the replay of a log alone starts without it
-
     cache = cache or BlockCache(_CACHE_BYTES)
     return [DiskRowSet.open(message, blocks, superblock.schema, cache=cache) for message in superblock.message.rowsets]
 

@@ -3,11 +3,8 @@
 S1  Rows are shown only as far as the log alone proves them (judge.J3, schema_evidence.E3).
 S2  If rowsets may hold later operations, rows are shown as of the last operation before a problem (read_replica.L2).
 """
-from __future__ import annotations
-
 import time
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
 
 from kudu_storage._native.rows.layout import RowLayout
 from kudu_storage.common.hybrid_time import to_micros
@@ -20,9 +17,7 @@ from kudu_storage.replay.read_replica import ReadReplica
 from kudu_storage.replay.replayed_tablet import ReplayedTablet
 from kudu_storage.replay.rowsets_on_disk import age_of_history, history_of
 from kudu_storage.wal.report import Problem
-
-if TYPE_CHECKING:
-    from kudu_storage.tablet.stores.disk_rowset import DiskRowSet
+lazy from kudu_storage.tablet.stores.disk_rowset import DiskRowSet
 
 
 def shown_rows(read: ReadReplica, files: TabletFiles, blocks: BlockManager | None, *, at: int | None = None,

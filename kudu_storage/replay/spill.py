@@ -9,8 +9,6 @@ T4  Nothing is synced, and no superblock lists these blocks. They are encrypted 
 
 Does blocking I/O. Not thread-safe.
 """
-from __future__ import annotations
-
 import contextlib
 import itertools
 from collections.abc import Sequence

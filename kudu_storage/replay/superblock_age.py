@@ -14,10 +14,7 @@ A3  When a Kudu server starts, it marks the changes that are flushed and forgets
 A4  No tablet is written on top of changes to a later rowset: after a flush of only some of them, the next bootstrap
     could not tell which.
 """
-from __future__ import annotations
-
 import time
-from typing import TYPE_CHECKING
 
 from kudu_storage._native.wal.named_stores import NamedStores
 from kudu_storage.common.hybrid_time import time_text
@@ -26,9 +23,7 @@ from kudu_storage.fs.superblock import Superblock
 from kudu_storage.replay.rowsets_on_disk import age_of_history, history_of, newest_flushed
 from kudu_storage.tablet.stores.superblock_extras import extras_of
 from kudu_storage.wal.report import Problem
-
-if TYPE_CHECKING:
-    from kudu_storage.replay.read_replica import ReadReplica
+lazy from kudu_storage.replay.read_replica import ReadReplica
 
 
 def age_problem(read: ReadReplica) -> Problem | None:

@@ -1,6 +1,4 @@
 """Reads Parquet and Arrow files as an Arrow stream, with the table's column names. Imports pyarrow when used."""
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterator
 from typing import Any, Final
@@ -14,6 +12,7 @@ from kudu_storage.row_files.source import FileSource
 from kudu_storage.row_files.zones import local_time
 from kudu_storage.schema.frames import is_nameless_index
 from kudu_storage.schema.schema import ColumnSchema, Schema
+lazy from kudu_storage.row_files.arrow_times import LocalTimes
 
 BATCH_ROWS: Final = 32_768
 
@@ -60,8 +59,6 @@ class ArrowRowsFile:
         if column.type.name != "UNIXTIME_MICROS" or not local_time(options.zone) \
                 or not pyarrow.types.is_timestamp(field.type) or field.type.tz:
             return field, lambda array: array
-        from kudu_storage.row_files.arrow_times import LocalTimes
-
         return field, LocalTimes(options.zone, self._source.path, column.name).to_utc
 
     def _places(self, titles: list[str], names: ColumnNames) -> dict[int, int]:

@@ -2,8 +2,6 @@
 
 pyarrow's own assume_timezone() knows only the changes that a zone's file lists, which end in 2037 at the latest.
 """
-from __future__ import annotations
-
 from bisect import bisect_right
 from operator import attrgetter
 from typing import Any, Final

@@ -1,6 +1,4 @@
 """Error messages for values and rows that cannot be parsed. Pure."""
-from __future__ import annotations
-
 import datetime
 import re
 from collections.abc import Mapping

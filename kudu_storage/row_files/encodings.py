@@ -4,8 +4,6 @@ A decoding is plausible if it yields words of one language: only its letters, in
 in normal positions. If none does, words of several languages that share an encoding are plausible too. The encoding is
 decided if all plausible decodings give the same text. Otherwise the user must specify it.
 """
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass

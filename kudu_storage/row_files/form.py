@@ -1,6 +1,4 @@
 """The detected format of a row file, as values and as printable lines. Pure."""
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final
 

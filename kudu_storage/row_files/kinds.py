@@ -1,6 +1,4 @@
 """Detection of a file's format from its first bytes, regardless of its name. Pure."""
-from __future__ import annotations
-
 import io
 import re
 import zipfile

@@ -3,8 +3,6 @@
 The header decides both. The separator is the one that splits some line into the most column names, and the lines above
 that one are a title. Pure.
 """
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ Names match if they differ only in letter case, the encoding of accents, surroun
 between words: "First name " is first_name. If two columns of a table differ only in that way, their names must match
 exactly.
 """
-from __future__ import annotations
-
 import difflib
 import re
 import unicodedata

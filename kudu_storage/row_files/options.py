@@ -1,6 +1,4 @@
 """Options for reading a row file, for whatever cannot be detected from the file. Validated on construction."""
-from __future__ import annotations
-
 import codecs
 import zoneinfo
 from collections.abc import Mapping, Sequence

@@ -4,8 +4,6 @@ Entries whose names begin with a dot or an underscore (`_SUCCESS`, checksums) ho
 `day=2026-03-14` gives the column `day` that value in all files below it. Every other file must be a Parquet file, so
 that no rows are skipped silently. Imports pyarrow when used.
 """
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterator, Mapping, Sequence

@@ -1,6 +1,4 @@
 """A row file opened for a table: its detected format, and its rows as an Arrow stream."""
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator, Mapping
 from dataclasses import replace

@@ -2,8 +2,6 @@
 
 A pipe can be read only once. Its first chunk is kept for callers that look ahead, and is returned again with the rest.
 """
-from __future__ import annotations
-
 import bz2
 import gzip
 import lzma

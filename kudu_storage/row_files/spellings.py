@@ -5,8 +5,6 @@ S2  What no row decides raises an error that names the option to set. Two conven
     three digits is a decimal point, unless other columns of the file have decimal commas; and dates with points have
     the day first.
 """
-from __future__ import annotations
-
 import datetime
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field

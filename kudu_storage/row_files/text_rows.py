@@ -3,8 +3,6 @@
 Inspection continues beyond the first MiB only while a column's format is ambiguous (spellings.py) or, in JSON, while a
 column of the table has not appeared. If a column turns out to be ambiguous later, the file is inspected again.
 """
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterator
 from typing import Final

@@ -3,8 +3,6 @@
 A file that begins with ASCII may have any of the supported encodings, until its first byte above 7f. The words of the
 rest then determine which.
 """
-from __future__ import annotations
-
 import codecs
 from collections.abc import Iterator
 from typing import Final

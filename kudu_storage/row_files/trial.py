@@ -1,6 +1,4 @@
 """A dry run of an import: which rows of a file could be written, checked without writing to the table."""
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final

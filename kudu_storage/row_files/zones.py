@@ -3,8 +3,6 @@
 Setting clocks forward skips some local times, and setting them back repeats some. Those are intervals of their own.
 The intervals reach to CYCLE_END_S. A later time has the offset of the time whole cycles of the calendar before it.
 """
-from __future__ import annotations
-
 import datetime
 import zoneinfo
 from collections.abc import Iterator

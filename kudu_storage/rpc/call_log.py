@@ -4,8 +4,6 @@ C1  No request, response or error text is kept, since these may contain rows.
 C2  Memory is bounded. Only the server's own methods are counted, so callers cannot add names.
 Runs on the event loop, whose clock gives all times.
 """
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from typing import Final, NamedTuple

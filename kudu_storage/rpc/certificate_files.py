@@ -7,8 +7,6 @@ M2  A certificate belongs to a member only if one of its names matches `members`
 M3  Files that cannot be used, as in the middle of a renewal, leave the earlier ones in use. So does a member's
     certificate that its CA file does not verify, if the earlier one is verified and has not expired.
 """
-from __future__ import annotations
-
 import json
 import logging
 import os

@@ -9,8 +9,6 @@ H3  While the connection is silent (liveness.S3), the channel keeps trying to op
     loses none. If the name no longer resolves to the old connection's address, that connection is dropped at once.
 May not touch: files. Runs on the event loop.
 """
-from __future__ import annotations
-
 import asyncio
 import copy
 import logging

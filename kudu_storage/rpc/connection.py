@@ -12,8 +12,6 @@ C6  The response to an abandoned RPC is dropped. A response to an RPC that was n
 The code that runs for each RPC is in core/outbound_call.pyx.
 May not touch: files. Runs on the event loop.
 """
-from __future__ import annotations
-
 import asyncio
 import copy
 import logging

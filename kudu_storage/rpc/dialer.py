@@ -7,8 +7,6 @@ D3  At most one lookup is in flight, in a thread of its own. A slow DNS server t
     executor, and a lookup that outlasts one connection attempt serves the next.
 May not touch: files. Runs on the event loop.
 """
-from __future__ import annotations
-
 import asyncio
 import socket
 from contextlib import suppress

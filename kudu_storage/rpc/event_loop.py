@@ -4,8 +4,6 @@
  V2  Under gevent, greenlets share one thread, and asyncio allows one running loop for each thread. So the greenlets
      that run such loops share a lock, and a loop counts as running only while it is not waiting for its sockets.
 """
-from __future__ import annotations
-
 import asyncio
 import functools
 import selectors

@@ -3,8 +3,6 @@
 Many connections that each have most of a large frame hold much memory that no handler knows of. So they take turns.
 A turn depends only on its sender, never on a response, and it expires: a slow sender delays others only briefly.
 """
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Hashable
 from dataclasses import dataclass

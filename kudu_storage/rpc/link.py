@@ -12,8 +12,6 @@ L4  `queued_bytes` counts all unsent bytes. The link does not limit it; the owne
 L5  On either side, a link is lost when the peer's machine has acknowledged nothing for UNREACHABLE_S.
 May not touch: the contents of frames. Runs on the event loop.
 """
-from __future__ import annotations
-
 import asyncio
 import errno
 import ipaddress

@@ -11,8 +11,6 @@ S4  Silence alone ends no call, because a paused server is silent too. The chann
     retransmit once more (`recovery_s` at most), and not at all if a byte arrives.
 May not touch: files. Runs on one loop's thread.
 """
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Final

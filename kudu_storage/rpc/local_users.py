@@ -4,8 +4,6 @@ U1  A socket is looked up by its two addresses, so the cost does not depend on t
 U2  Only a connected socket that a process still holds has a user. Linux reports one that was closed as root's, and
     responds with a listener on the same port if the socket is gone.
 """
-from __future__ import annotations
-
 import os
 import socket
 import struct

@@ -1,6 +1,4 @@
 """Options of RPC connections and servers. Times are in seconds and sizes in bytes."""
-from __future__ import annotations
-
 import contextlib
 import getpass
 import os

@@ -7,8 +7,6 @@
 
 May not touch: files.
 """
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import cache

@@ -15,8 +15,6 @@ V6  A private server (ServerOptions) listens only on the loopback, and checks th
 The code that runs for each request is in core/inbound_call.pyx.
 May not touch: files. Runs on the event loop.
 """
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import errno

@@ -19,8 +19,6 @@ S1  Each request gets at most one response. A second one is a bug, and raises In
 S2  A response to a peer that has disconnected is dropped.
 May not touch: sockets.
 """
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from functools import partial
 from typing import Any, Protocol

@@ -6,8 +6,6 @@ E2  Data is decrypted directly into the owner's memory. Only the ciphertext is c
 E3  A TLS close_notify is sent before the stream ends, so that the peer does not report a truncated connection.
 May not touch: the contents of frames. Runs on the event loop.
 """
-from __future__ import annotations
-
 import asyncio
 import ssl
 import threading

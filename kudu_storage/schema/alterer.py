@@ -11,8 +11,6 @@ A2  A new column that is not nullable has a default. Older rows always read that
     changes only what later inserts get.
 A3  A column keeps its id when it is renamed. A new column gets an id above all that are known to have been used.
 """
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import Any

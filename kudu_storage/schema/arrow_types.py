@@ -2,8 +2,6 @@
 
 Source: the Arrow C data interface, "Data type description -- format strings".
 """
-from __future__ import annotations
-
 import datetime
 import struct
 from collections.abc import Mapping

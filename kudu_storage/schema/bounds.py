@@ -2,22 +2,18 @@
 
 Such a bound is rounded in the direction that selects the same rows as the exact one would.
 """
-from __future__ import annotations
-
 import contextlib
 import datetime
 import math
 import struct
 from decimal import ROUND_FLOOR, Context, Decimal
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.schema.cell_rules import MISFITS, PYTHON_TYPES
 from kudu_storage.schema.plain_values import plain_value_for
 from kudu_storage.schema.raw_cells import cell_of
-
-if TYPE_CHECKING:
-    from kudu_storage.schema.schema import ColumnSchema
+lazy from kudu_storage.schema.schema import ColumnSchema
 
 _DOWNWARDS: Final = Context(prec=200, rounding=ROUND_FLOOR)
 

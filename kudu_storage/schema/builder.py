@@ -8,8 +8,6 @@
 Every column is nullable unless it says otherwise or is part of the key. What build() cannot accept is an
 InvalidArgument that names the column.
 """
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any

@@ -9,8 +9,6 @@ V4  A time without a zone is refused, unless the machine is in UTC. A date means
 The native encoders of rows only shortcut values that need no rule. Frames, files and SQL meet in
 _native/rows/arrow_plans.pyx, which applies the same rules to entire columns.
 """
-from __future__ import annotations
-
 import datetime
 import json
 import math
@@ -18,7 +16,7 @@ import re
 from array import array
 from collections.abc import Callable
 from decimal import Context, Decimal, Inexact
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 from uuid import UUID
 
 from kudu_storage.common.caller_warnings import warn_caller
@@ -32,9 +30,7 @@ from kudu_storage.schema.plain_values import (
     is_nan,
     plain_value_for,
 )
-
-if TYPE_CHECKING:
-    from kudu_storage.schema.schema import ColumnSchema
+lazy from kudu_storage.schema.schema import ColumnSchema
 
 # The years 1 to 9999, counted from 1970. They are the range of Python's times, and of Kudu's DATE.
 DAYS: Final = range(-719_162, 2_932_897)

@@ -8,20 +8,16 @@ Four forms of one cell (raw bytes as in types.py, None for NULL):
 
 Text is `str` in which bytes that are not UTF-8 are surrogate escapes; encode it with errors="surrogateescape".
 """
-from __future__ import annotations
-
 import base64
 import math
 import re
 import struct
 from collections.abc import Callable, Mapping
 from decimal import Decimal
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from kudu_storage.errors import BadFormat
-
-if TYPE_CHECKING:
-    from kudu_storage.schema.schema import ColumnSchema, Schema
+lazy from kudu_storage.schema.schema import ColumnSchema, Schema
 
 PythonValue = int | bool | float | str | bytes | Decimal | None
 

@@ -1,6 +1,4 @@
 """The schema that schema_of() makes of a class, which also has what the class declares about its columns. Pure."""
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 

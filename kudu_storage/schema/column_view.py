@@ -1,12 +1,9 @@
 """A column of a schema as kudu-python shows it: types by the names that users give them. Pure."""
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
+lazy from dataclasses import replace
 
 from kudu_storage.schema.user_types import KuduType, user_type
-
-if TYPE_CHECKING:
-    from kudu_storage.schema.schema import ColumnSchema
+lazy from kudu_storage.schema.schema import ColumnSchema
 
 
 class ColumnTypeAttributes(NamedTuple):
@@ -60,8 +57,6 @@ class ColumnView:
 
     def equals(self, other: ColumnView) -> bool:
         """Return whether both columns have the same definition, ignoring column IDs."""
-        from dataclasses import replace
-
         return replace(self.stored, id=None) == replace(other.stored, id=None)
 
     def __repr__(self) -> str:

@@ -1,6 +1,4 @@
 """Checks an existing table against the schema that a caller has given for its creation. Pure."""
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from kudu_storage.errors import InvalidArgument, WrongType

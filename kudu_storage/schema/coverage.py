@@ -3,8 +3,6 @@
 A range is added and dropped with all its hash buckets, so a missing bucket means that the catalog has lost a tablet.
 A gap between two ranges proves nothing.
 """
-from __future__ import annotations
-
 import itertools
 import math
 from collections import defaultdict

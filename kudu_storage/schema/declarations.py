@@ -10,15 +10,12 @@ which that release keeps as the user's text:
 
     {"enums":{"Role":{"ADMIN":1,"GUEST":2}}} {"fields": ["role"]}
 """
-from __future__ import annotations
-
 import json
 import re
 from functools import lru_cache
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
-if TYPE_CHECKING:
-    from kudu_storage.schema.schema import ColumnSchema, Schema
+lazy from kudu_storage.schema.schema import ColumnSchema, Schema
 
 _STRING: Final = r'"(?:[^"\\\x00-\x1f]|\\["\\bfnrt]|\\u[0-9a-f]{4})*"'
 _RECORD: Final = re.compile(r'(?s)(.*?)(?: ?(\{"(?:holds":"|enums":\{).*?\}))?'

@@ -11,8 +11,6 @@ M3  A comment has only 256 bytes. If the members do not fit, those whose value s
     other member can come to have it by a shift. Then the oldest give way to their count and the sum of their hashes,
     under the key "". A class must have all of these. An earlier count and sum admit the release before.
 """
-from __future__ import annotations
-
 import enum
 import hashlib
 import json

@@ -2,8 +2,6 @@
 
 pydantic is imported only for its own classes, which are known by their attributes and names.
 """
-from __future__ import annotations
-
 import dataclasses
 import datetime
 import enum
@@ -17,6 +15,8 @@ from pathlib import PurePath
 from types import NoneType, SimpleNamespace, UnionType
 from typing import Annotated, Any, Final, Literal, NamedTuple
 from uuid import UUID
+
+lazy import pydantic
 
 from kudu_storage.errors import InvalidArgument, WrongType
 
@@ -192,8 +192,6 @@ def _of_pydantic(cls: type, name: str, info: Any, names: abc.Set[str]) -> Field:
 
 def _serialized(kind: FieldType, info: Any) -> FieldType:
     """Ask pydantic what it serializes a value to, such as text for a timedelta."""
-    import pydantic
-
     try:
         found = pydantic.TypeAdapter(info.rebuild_annotation()).json_schema(mode="serialization")
     except pydantic.PydanticUserError:

@@ -7,24 +7,22 @@ own rules apply afterwards.
 That text is the same for all kinds of classes and in all releases, because defaults and conditions compare it. A
 model's serializers often mask or round values for an API, so they get only the values that have no form here.
 """
-from __future__ import annotations
-
 import datetime
 import enum
 import json
 from collections.abc import Mapping
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any
+from typing import Any
 from uuid import UUID
+
+lazy import pydantic_core
 
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.schema.cell_rules import json_text
 from kudu_storage.schema.field_types import ANY, Field, FieldType, fields_of, is_validated
 from kudu_storage.schema.field_types import require_resolved as require_resolved
 from kudu_storage.schema.object_reading import COLUMN_VALUES, MISFITS, from_json, key_of, name_among, plain_json
-
-if TYPE_CHECKING:
-    from kudu_storage.schema.schema import Schema
+lazy from kudu_storage.schema.schema import Schema
 
 
 def column_of(field: Field, schema: Schema) -> str:
@@ -66,8 +64,6 @@ def stored_value(field: Field, value: Any, owner: Any = None) -> Any:
 
 def serialized(field: Field, value: Any, owner: Any, mode: str = "json") -> Any:
     """Return what pydantic makes of a field's value, with the serializers of its owner if any. Raises ValueError."""
-    import pydantic_core
-
     options: dict[str, Any] = {"by_alias": False, "round_trip": True}
     try:
         fields = None if owner is None else type(owner).__pydantic_serializer__.to_python(

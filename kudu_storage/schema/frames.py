@@ -2,8 +2,6 @@
 
 None of those libraries is imported here: if a pandas frame exists, pandas is already loaded.
 """
-from __future__ import annotations
-
 import datetime
 import re
 import sys
@@ -14,6 +12,8 @@ from itertools import repeat
 from types import NoneType
 from typing import Any, Final
 from uuid import UUID
+
+lazy import pyarrow
 
 from kudu_storage.errors import InvalidArgument, KuduStorageError, WrongType
 from kudu_storage.schema.cell_rules import storable_value
@@ -98,8 +98,6 @@ def _polars_cells(column: ColumnSchema, objects: Any) -> Any:
 
 def _pandas_table(frame: Any, schema: Schema) -> Any:
     """Convert column by column. pandas' own export spends most of its time on metadata that no write needs."""
-    import pyarrow
-
     index, parts = frame.index, list(frame.items())
     for level, name in enumerate(index.names):
         if name is None or name in frame.columns or name in index.names[:level]:

@@ -6,17 +6,13 @@ use. Source: common/key_encoder.h.
     integers     big-endian, the sign bit flipped (decimals, DATE and UNIXTIME_MICROS as their integers)
     byte strings last column: as they are; others: each 00 becomes 00 01, then 00 00 ends the column
 """
-from __future__ import annotations
-
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from kudu_storage.common.limits import ENCODED_KEY_BYTES_MAX
 from kudu_storage.errors import BadFormat, InvalidArgument, LimitExceeded
 from kudu_storage.schema.schema import ColumnSchema, Schema
-
-if TYPE_CHECKING:
-    from kudu_storage.schema.partial_row import PartialRow
+lazy from kudu_storage.schema.partial_row import PartialRow
 
 KEY_SEPARATOR: Final = b"\x00\x00"
 

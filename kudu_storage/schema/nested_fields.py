@@ -5,14 +5,12 @@ erase their values. And a release from before a rename looks only for the former
 
 Such values belong to the very object that was read from them, wherever the program moves it. A new object has none.
 """
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from functools import lru_cache
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from kudu_storage.schema.cell_rules import json_text
 from kudu_storage.schema.declarations import recorded
@@ -29,9 +27,7 @@ from kudu_storage.schema.field_types import (
 from kudu_storage.schema.field_values import column_of, to_json
 from kudu_storage.schema.object_reading import MISFITS, from_json, members_for, nested_name
 from kudu_storage.schema.origins import CLASSES_WITH_JSON, json_of, remember_json
-
-if TYPE_CHECKING:
-    from kudu_storage.schema.schema import Schema
+lazy from kudu_storage.schema.schema import Schema
 
 
 def _has_other_fields(kind: FieldType, stored: Any) -> bool:

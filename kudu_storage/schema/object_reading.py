@@ -3,8 +3,6 @@
 pydantic converts the values of its own classes, and finds the fields of nested models by their names and aliases.
 Plain dataclasses and named tuples are converted here, by their annotations.
 """
-from __future__ import annotations
-
 import datetime
 import inspect
 import json
@@ -16,6 +14,9 @@ from itertools import repeat, takewhile
 from operator import itemgetter
 from typing import Any, Final
 from uuid import UUID
+
+lazy import pydantic
+lazy import pydantic_core
 
 from kudu_storage.errors import InvalidArgument, Unsupported
 from kudu_storage.schema.field_types import (
@@ -130,8 +131,6 @@ def _naming(error: Exception, row: str, cls: Any) -> Exception:
 
 def _retitled(error: Any, title: str, cls: Any) -> Exception:
     """A ValidationError cannot be changed, so it is made again. Only pydantic's own types of errors have a URL."""
-    import pydantic_core
-
     details = [one if "url" in one else one | {"type": pydantic_core.PydanticCustomError(
         one["type"], one["msg"], one.get("ctx"))} for one in error.errors()]
     config: Any = getattr(cls, "model_config", None) or getattr(cls, "__pydantic_config__", {})
@@ -289,9 +288,6 @@ def _constructor(cls: Any, extra: frozenset[str] = frozenset()) -> Reader:
 
 
 def _validator(cls: Any, extra: frozenset[str]) -> Reader:
-    import pydantic
-    import pydantic_core
-
     if "by_name" not in inspect.signature(pydantic.BaseModel.model_validate).parameters:
         if not is_model(cls):
             return lambda values: cls(**values)

@@ -1,10 +1,8 @@
 """The rows that stand for dataclasses, named tuples and pydantic models, in a read and in a write. Pure."""
-from __future__ import annotations
-
 from collections.abc import Sequence, Set
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.schema.cell_rules import json_text
@@ -20,9 +18,7 @@ from kudu_storage.schema.round_trips import (
     check_round_trip,
     check_unchanged_default,
 )
-
-if TYPE_CHECKING:
-    from kudu_storage.schema.schema import Schema
+lazy from kudu_storage.schema.schema import Schema
 
 
 def objects_of[Object](cls: type[Object], names: Sequence[str], rows: Sequence[tuple[Any, ...]],

@@ -4,18 +4,15 @@ The object stays equal to any other with its values. A pydantic model carries it
 which `model_copy()` copies. A dataclass is found through a weak reference, so its copies have no origin. Neither have
 named tuples, dataclasses with `slots=True` that lack `weakref_slot=True`, or unpickled objects.
 """
-from __future__ import annotations
-
 import weakref
 from collections import deque
 from collections.abc import Callable, Hashable, Iterable
 from itertools import repeat
 from operator import attrgetter
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
-if TYPE_CHECKING:
-    from kudu_storage.schema.object_reading import RowLayout
-    from kudu_storage.schema.schema import Schema
+lazy from kudu_storage.schema.object_reading import RowLayout
+lazy from kudu_storage.schema.schema import Schema
 
 
 class Source(NamedTuple):

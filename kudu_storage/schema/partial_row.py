@@ -1,8 +1,6 @@
 """A row whose columns are set one by one: kudu-python's PartialRow. Pure."""
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from kudu_storage.common.listing import unlisted
 from kudu_storage.errors import InvalidArgument
@@ -15,10 +13,8 @@ from kudu_storage.schema.records import Record as Record
 from kudu_storage.schema.records import check_positions, row_by_name
 from kudu_storage.schema.row_values import UNSET, cell_value
 from kudu_storage.schema.row_values import Leniency as Leniency
-
-if TYPE_CHECKING:
-    from kudu_storage.schema.row_codec import RowOp
-    from kudu_storage.schema.schema import Schema
+lazy from kudu_storage.schema.row_codec import RowOp
+lazy from kudu_storage.schema.schema import Schema
 
 
 def _by_name(record: Any, schema: Schema, kind: RowOp | None) -> Any:

@@ -6,8 +6,6 @@ hash dimensions of its own in place of the table's. Source: common/partition.cc,
 
 Messages are read by their attributes only; this module does not import the message classes.
 """
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass

@@ -2,8 +2,6 @@
 
 They are known by their types' names: none of these libraries is imported.
 """
-from __future__ import annotations
-
 import datetime
 import math
 import sys
@@ -12,12 +10,10 @@ from array import array
 from collections.abc import Iterable
 from decimal import Decimal
 from enum import Enum
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from kudu_storage.errors import InvalidArgument
-
-if TYPE_CHECKING:
-    from kudu_storage.schema.schema import ColumnSchema, Schema
+lazy from kudu_storage.schema.schema import ColumnSchema, Schema
 
 LOSES_DIGITS: Final = "would lose digits"
 OUTSIDE_CALENDAR: Final = "is outside the years 1 to 9999"

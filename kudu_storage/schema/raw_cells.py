@@ -1,15 +1,11 @@
 """Encodes Python values as raw cells, by the rules of cell_rules.py. Pure. cell_text.py does the reverse."""
-from __future__ import annotations
-
 import datetime
 import struct
 from decimal import Context, Decimal
-from typing import TYPE_CHECKING, Any, Final, cast
+from typing import Any, Final, cast
 
 from kudu_storage.schema.cell_rules import EPOCH, MICROSECOND, fitting_value, outside_calendar, refusal, storable_value
-
-if TYPE_CHECKING:
-    from kudu_storage.schema.schema import ColumnSchema
+lazy from kudu_storage.schema.schema import ColumnSchema
 
 _WIDE: Final = Context(prec=200)
 

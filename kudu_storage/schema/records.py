@@ -6,22 +6,19 @@
  N3  If only some do, the record is refused.
  N4  A key is taken from any record that names all key columns. Otherwise N2 and N3 apply to the key columns.
 """
-from __future__ import annotations
-
 import datetime
 from collections.abc import Hashable, Mapping, Sequence
 from decimal import Decimal
 from functools import cache
 from types import NoneType
-from typing import TYPE_CHECKING, Any, ClassVar, Final, Protocol
+from typing import Any, ClassVar, Final, Protocol
 
 from kudu_storage.errors import InvalidArgument, WrongType
 from kudu_storage.schema.origins import is_new_model, origin_of
 from kudu_storage.schema.plain_values import is_local_time_utc
-
-if TYPE_CHECKING:
-    from kudu_storage.schema.row_codec import RowOp
-    from kudu_storage.schema.schema import Schema
+lazy from kudu_storage.schema import nested_fields, object_rows, write_back
+lazy from kudu_storage.schema.row_codec import RowOp
+lazy from kudu_storage.schema.schema import Schema
 
 
 class Dataclass(Protocol):
@@ -64,8 +61,6 @@ def prepared(record: Any, kind: RowOp, schema: Schema, table: Hashable, expect: 
 
 @cache
 def _write_back() -> Any:
-    from kudu_storage.schema import write_back  # Programs without objects start faster this way.
-
     return write_back
 
 
@@ -142,8 +137,6 @@ def _needs_annotations(record: tuple[Any, ...]) -> bool:
 
 
 def _field_values(record: Any, schema: Schema, only: set[str] | None, *, is_update: bool = False) -> dict[str, Any]:
-    from kudu_storage.schema import nested_fields, object_rows  # Programs without objects start faster this way.
-
     is_partial = is_update and hasattr(record, "model_fields_set")
     row = object_rows.row_of(record, schema, object_rows.given_fields(record) if is_partial else only)
     return nested_fields.with_former_names(type(record), schema, row)

@@ -3,13 +3,11 @@
 A read runs a model's validators again, and chooses among the members of a union. No annotation tells what comes of
 that, so a write tries it. One row that a model rejects would otherwise fail every read of the table's objects.
 """
-from __future__ import annotations
-
 import datetime
 from array import array
 from collections import OrderedDict
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 from uuid import UUID
 
 from kudu_storage.errors import InvalidArgument, Unsupported
@@ -18,9 +16,7 @@ from kudu_storage.schema.field_types import Field, FieldType, field_infos, field
 from kudu_storage.schema.field_values import stored_value, to_json
 from kudu_storage.schema.object_reading import layout_of, reader_of
 from kudu_storage.schema.plain_values import is_nan, plain_value
-
-if TYPE_CHECKING:
-    from kudu_storage.schema.schema import ColumnSchema, Schema
+lazy from kudu_storage.schema.schema import ColumnSchema, Schema
 
 type Written = list[tuple[Field, ColumnSchema, Any]]      # fields with their columns and stored values
 _ADVICE: Final = "a dict of the values to store, such as that of model_dump()"

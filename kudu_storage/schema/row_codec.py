@@ -15,8 +15,6 @@ comments in common/row_operations.proto.
 A rejected row is a value, not an exception: `RowOperation.failure` gives the reason, as Kudu's COMMIT entries do. An
 unreadable request raises BadFormat for malformed bytes, or Contradiction for schemas that do not match.
 """
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import field

@@ -3,20 +3,16 @@
 A value that the rules refuse is replaced as kudu-python would replace it, and the rules then judge the replacement. No
 replacement cuts a key or drops the fraction of a number.
 """
-from __future__ import annotations
-
 import contextlib
 import datetime
 from decimal import Decimal
 from enum import IntEnum
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from kudu_storage.errors import KuduInvalidArgument
 from kudu_storage.schema.cell_rules import MISFITS, PYTHON_TYPES, RULES, refusal, time_of_text
 from kudu_storage.schema.plain_values import plain_value, plain_value_for
-
-if TYPE_CHECKING:
-    from kudu_storage.schema.schema import ColumnSchema
+lazy from kudu_storage.schema.schema import ColumnSchema
 
 
 class _Unset:

@@ -5,8 +5,6 @@ not be expressed by its clients. Schemas that are already on disk are read as th
 master/catalog_manager.cc (ValidateClientSchema), common/schema.cc (Schema::Reset), client/schema.cc and
 client/value.cc, cfile/type_encodings.cc, cfile/block_compression.cc.
 """
-from __future__ import annotations
-
 from typing import Final
 
 from kudu_storage.common.limits import COLUMN_COUNT_MAX, MIB

@@ -2,21 +2,18 @@
 
 Messages are read and filled by their attributes only; this module does not import the message classes.
 """
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field, replace
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from kudu_storage.common.limits import COLUMN_COUNT_MAX, COLUMN_ID_MAX
 from kudu_storage.errors import BadFormat, InvalidArgument, Unsupported
 from kudu_storage.schema import types
 from kudu_storage.schema.declarations import without_record
 from kudu_storage.schema.types import ColumnType
-
-if TYPE_CHECKING:
-    from kudu_storage.schema.column_view import ColumnView
-    from kudu_storage.schema.partial_row import PartialRow, Record
+lazy from kudu_storage.schema.cell_text import column_text
+lazy from kudu_storage.schema.column_view import ColumnView
+lazy from kudu_storage.schema.partial_row import BoundRow, Leniency, PartialRow, Record
 
 AUTO_INCREMENTING_NAME: Final = "auto_incrementing_id"
 
@@ -169,8 +166,6 @@ class Schema:
         return iter(self.columns)
 
     def __repr__(self) -> str:
-        from kudu_storage.schema.cell_text import column_text
-
         lines = "".join(f"    {column_text(column)},\n" for column in self.columns)
         return f"Schema (\n{lines}    PRIMARY KEY ({', '.join(self.primary_keys())})\n)"
 
@@ -186,8 +181,6 @@ class Schema:
 
     def at(self, i: int) -> ColumnView:
         """Return the column at position `i`; negative positions count from the end."""
-        from kudu_storage.schema.column_view import ColumnView
-
         if not -len(self.columns) <= i < len(self.columns):
             raise IndexError(f"Column index {i} is not in range")
         return ColumnView(self.columns[i])
@@ -207,8 +200,6 @@ class Schema:
 
     def new_row(self, record: Record = None) -> PartialRow:
         """Return a partial row of this schema, for use as a scan bound or a range partition bound."""
-        from kudu_storage.schema.partial_row import BoundRow, Leniency
-
         return BoundRow(self, record, Leniency.of_bounds(None))
 
     @staticmethod

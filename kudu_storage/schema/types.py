@@ -3,8 +3,6 @@
 A cell of a fixed type is its little-endian bytes; BOOL is one byte, 0 or 1. STRING, BINARY and VARCHAR cells are bytes.
 Source: common/common.proto (DataType), common/types.h.
 """
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final
 

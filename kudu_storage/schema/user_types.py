@@ -1,6 +1,4 @@
 """Column types as users name them, with kudu-python's names and numbers. Pure."""
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final
 

@@ -6,12 +6,10 @@ B2  A field has changed if its value is not that of its cell, also through a val
     assignment. A field that was sent has changed until that write is confirmed, so a retry takes it.
     A derived field is compared with its value at the read instead of its cell.
 """
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from kudu_storage.schema.declarations import position_of_field
 from kudu_storage.schema.field_types import ANY, Field
@@ -21,10 +19,8 @@ from kudu_storage.schema.object_reading import MISFITS, reader_of
 from kudu_storage.schema.object_rows import row_of
 from kudu_storage.schema.origins import Changes, Origin, Receipt
 from kudu_storage.schema.plain_values import is_nan
-
-if TYPE_CHECKING:
-    from kudu_storage.schema.row_codec import RowOp
-    from kudu_storage.schema.schema import Schema
+lazy from kudu_storage.schema.row_codec import RowOp
+lazy from kudu_storage.schema.schema import Schema
 
 
 def changes_of(record: Any, origin: Origin, kind: RowOp, schema: Schema, expect: object) -> Changes | None:

@@ -1,7 +1,5 @@
 """One pass over the logs and tablets in a directory. It changes nothing and takes no lock, so a writer may be running.
 """
-from __future__ import annotations
-
 import contextlib
 import os
 import time

@@ -3,15 +3,13 @@
 Files are opened by name, because the block manager's descriptors outlast a deleted file. So a failed read does not fail
 the data directory either.
 """
-from __future__ import annotations
-
 import os
 import sys
 import weakref
 from collections import defaultdict
 from collections.abc import Callable, Iterator
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from kudu_storage.errors import NoSuchBlock, OutdatedSuperblock
 from kudu_storage.fs.block_references import live_references
@@ -29,9 +27,7 @@ from kudu_storage.replay.log.generation import Generation
 from kudu_storage.tablet.cfile.block_source import BlockSource, open_column_file
 from kudu_storage.wal.scrub.items import Item, Listing, file_item
 from kudu_storage.wal.scrub.reader import DiskReader
-
-if TYPE_CHECKING:
-    from kudu_storage.tablet.stores.metadata import TabletMetadata
+lazy from kudu_storage.tablet.stores.metadata import TabletMetadata
 
 _RECORD_BYTES_MAX: Final = 64
 

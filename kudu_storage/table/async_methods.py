@@ -1,6 +1,4 @@
 """The methods that every table and scanner for asyncio derives from a few of its own, as methods.py has them. Pure."""
-from __future__ import annotations
-
 import contextlib
 from collections.abc import (
     AsyncIterable,

@@ -1,6 +1,4 @@
 """Batches of row operations of which all or none are applied. Pure."""
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Any, Final, Self
 

@@ -1,6 +1,4 @@
 """The columns that hold the fields of a dataclass, a named tuple or a pydantic model. Pure."""
-from __future__ import annotations
-
 import datetime
 import re
 from collections.abc import Mapping

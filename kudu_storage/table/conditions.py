@@ -1,6 +1,4 @@
 """What a write can ask beyond Kudu's operations: expected values, increments, and a table's version column. Pure."""
-from __future__ import annotations
-
 import copy
 import math
 from array import array

@@ -13,8 +13,6 @@ E4  A column that the schema lacks is left alone, if a row can be inserted witho
 The schema of a class is checked by these rules whenever it opens a table. Without `evolve` no column or default is
 added, and a field's names are recorded only if it was renamed.
 """
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 from typing import Final, NamedTuple

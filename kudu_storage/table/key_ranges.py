@@ -3,8 +3,6 @@
 K1  A bound is a whole key, or the values of its first columns. These stand for all keys that begin with them.
 K2  Every argument that is given narrows the range. A range without keys is no error.
 """
-from __future__ import annotations
-
 from collections.abc import Hashable, Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 

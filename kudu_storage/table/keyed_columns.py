@@ -1,6 +1,4 @@
 """An ordered scan reads the key columns for its merge and its position, even if its projection lacks them. Pure."""
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from kudu_storage._native.columns.block import ColumnBlock

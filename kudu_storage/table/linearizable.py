@@ -1,6 +1,4 @@
 """The argument `linearizable` of the lookups of all tables. Pure."""
-from __future__ import annotations
-
 from kudu_storage.errors import InvalidArgument
 
 

@@ -2,8 +2,6 @@
 
 Their defaults are those of an embedded tablet. A cluster's table changes the timeout with `with_defaults()`.
 """
-from __future__ import annotations
-
 import datetime
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from types import FunctionType

@@ -1,6 +1,4 @@
 """What `add_missing_columns()` has to add to a table. Pure."""
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any
@@ -11,6 +9,9 @@ from kudu_storage.schema.class_schema import ClassSchema
 from kudu_storage.schema.schema import ColumnSchema, Schema
 from kudu_storage.table.evolution import Alterations, addable, alterations_for
 from kudu_storage.table.schemas import column_specs
+lazy from kudu_storage.schema.field_types import fields_of
+lazy from kudu_storage.schema.field_values import column_of
+lazy from kudu_storage.table.class_columns import columns_of, declarations_of, stored_types
 
 Columns = Mapping[str, str] | Schema | type[Any]
 
@@ -36,10 +37,6 @@ def missing_columns(schema: Schema, columns: Columns) -> Alterations:
 
 def _schema_of_class(cls: type, table: Schema) -> ClassSchema:
     """A class without the table's key stands only for its own columns, so the others are taken as they are."""
-    from kudu_storage.schema.field_types import fields_of
-    from kudu_storage.schema.field_values import column_of
-    from kudu_storage.table.class_columns import columns_of, declarations_of, stored_types
-
     fields = {column_of(field, table): field.name for field in fields_of(cls)}
     keys = [fields.get(name, name) for name in table.primary_keys()]
     types, defaults = columns_of(cls, stored_types(cls, table))

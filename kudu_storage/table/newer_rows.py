@@ -3,8 +3,6 @@
 A session that has failed may hold operations for hours. The table's history shows
 which of their rows have changed meanwhile, also in other processes. Without that history, all operations are written.
 """
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Any, NamedTuple
 

@@ -1,6 +1,4 @@
 """Single row operations as values, as new_insert() and similar methods return them."""
-from __future__ import annotations
-
 import contextlib
 import copy
 import datetime

@@ -1,6 +1,4 @@
 """The outcome of a write: the number of rows written, and a typed error for each rejected row. Pure."""
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final

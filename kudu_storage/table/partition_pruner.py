@@ -4,8 +4,6 @@
 Hash buckets are pruned if each column of a hash dimension is restricted to one value or a few. Ranges are pruned by the
 predicates on a prefix of the range columns.
 """
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import cached_property
 from itertools import product

@@ -4,8 +4,6 @@ P1  A row must satisfy all predicates of a scan.
 P2  The predicates that key_range() omits from `rest` hold for exactly the rows in its range.
 P3  Columns and predicates have no truth value, because `and`, `or`, `not` and `1 < x < 5` would drop a condition.
 """
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Literal, NoReturn

@@ -2,8 +2,6 @@
 
 A function that uses only these protocols works with all of them. Each class has further methods of its own.
 """
-from __future__ import annotations
-
 import datetime
 from collections.abc import AsyncIterator, Awaitable, Iterable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Literal, Protocol, Self, runtime_checkable

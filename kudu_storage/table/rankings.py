@@ -3,8 +3,6 @@
 A scan with rankings is a hint. It returns the rows of each ranking, among those that satisfy its predicates, and any
 number of the others. Of rows that tie, any may count as the first. A row may come once for each ranking.
 """
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final, Literal, NamedTuple
 

@@ -1,11 +1,12 @@
 """What scans return: rows as values, and whole results as columns."""
-from __future__ import annotations
-
 from collections.abc import Hashable, Iterator, KeysView, Sequence
 from contextlib import suppress
 from functools import lru_cache
 from itertools import chain, repeat
 from typing import TYPE_CHECKING, Any, Final, Literal
+
+lazy import pandas
+lazy from pyarrow import compute, types
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage.common.listing import unlisted
@@ -14,6 +15,9 @@ from kudu_storage.schema.cell_rules import DAYS
 from kudu_storage.schema.origins import Source
 from kudu_storage.schema.plain_values import as_read
 from kudu_storage.schema.schema import Schema
+lazy from kudu_storage._native.columns.arrow import ArrowStream
+lazy from kudu_storage.schema import object_rows
+lazy from kudu_storage.schema.object_reading import unread_columns
 
 DtypeBackend = Literal["numpy", "numpy_nullable", "pyarrow"]
 # pandas' types by pyarrow's names.
@@ -67,15 +71,11 @@ def row_type(schema: Schema, source: Source | None = None) -> type[Row]:
 
 def objects_of[Object](cls: type[Object], names: Sequence[str], rows: Sequence[tuple[Any, ...]],
                        source: Source) -> list[Object]:
-    from kudu_storage.schema import object_rows  # Programs without objects start faster this way.
-
     return object_rows.objects_of(cls, names, rows, source)
 
 
 def include_columns_of(cls: type, scanner: Any) -> None:
     """Add the stored columns of a class to a scanner's projection. If it has begun, its rows are refused later."""
-    from kudu_storage.schema.object_reading import unread_columns
-
     names, stored = scanner.schema.names, scanner._source().names
     if unread := unread_columns(cls, names, stored):
         with suppress(KuduStorageError):
@@ -132,13 +132,9 @@ class ScanResult:
         return self.num_rows
 
     def __arrow_c_stream__(self, requested_schema: object = None) -> object:
-        from kudu_storage._native.columns.arrow import ArrowStream
-
         return ArrowStream(self.schema, self.blocks).__arrow_c_stream__(requested_schema)
 
     def __arrow_c_schema__(self) -> object:
-        from kudu_storage._native.columns.arrow import ArrowStream
-
         return ArrowStream(self.schema, ()).__arrow_c_schema__()
 
     def tuples(self) -> Iterator[tuple[Any, ...]]:
@@ -225,9 +221,6 @@ def _typed_frame(result: ScanResult, dtype_backend: DtypeBackend | None) -> Any:
 
 def _exact_frame(table: Any) -> Any:
     """NumPy's types, but for columns whose values they would change: with NULLs, integers and reals that hold NaN."""
-    import pandas
-    from pyarrow import compute, types
-
     apart = {}
     for name, column in zip(table.column_names, table.columns, strict=True):
         if column.null_count and types.is_integer(column.type):
@@ -245,7 +238,5 @@ def _exact_frame(table: Any) -> Any:
 
 def _nullable_type(arrow_type: Any) -> Any:
     """pandas' own type with missing values; None: it has none."""
-    import pandas
-
     kind = _NULLABLE.get(str(arrow_type))
     return None if kind is None else getattr(pandas, kind)()

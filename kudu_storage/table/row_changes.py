@@ -7,8 +7,6 @@ C3  One request is in flight at a time, so the leader need not decide a request 
 C4  A retry that finds a row changed again holds the tablet: its leader delays other writes until the next retry, for a
     time that doubles. So a statement gets its turn at a hot row. A hold orders writes, and no result depends on it.
 """
-from __future__ import annotations
-
 import contextlib
 import itertools
 import math

@@ -2,8 +2,6 @@
 
 Kudu's checksum cannot tell that. It is a sum of CRCs, which are linear, so one change to many rows can cancel out.
 """
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass
 

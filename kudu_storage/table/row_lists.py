@@ -1,6 +1,4 @@
 """The requests that write a list of rows, and their outcome. Pure."""
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from typing import Any, Final

@@ -1,6 +1,4 @@
 """The base class of all tables, with the writes of single rows. Pure."""
-from __future__ import annotations
-
 from collections.abc import Hashable, Mapping, Sequence, Sized
 from typing import Any, NoReturn, Protocol, Self
 

@@ -3,11 +3,9 @@
 Its holder must not be able to choose an earlier snapshot, so it is signed with a secret: the random ID of the table,
 which all replicas and processes know.
 """
-from __future__ import annotations
-
-import hmac
 import re
 import zlib
+lazy import hmac
 
 from kudu_storage.errors import CorruptionError, InvalidArgument
 from kudu_storage.schema.keys import decode_key

@@ -1,6 +1,4 @@
 """Schemas in one expression: from a dict of column types, or from the columns of a data frame. Pure."""
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
@@ -13,6 +11,7 @@ from kudu_storage.schema.class_schema import ClassSchema
 from kudu_storage.schema.frames import is_nameless_index, with_named_index
 from kudu_storage.schema.schema import Schema
 from kudu_storage.schema.user_types import KuduType
+lazy from kudu_storage.table.class_columns import columns_of, declarations_of
 
 # Unsigned integers get the smallest type that holds all of them.
 _KINDS: Final = {"b": "bool", "c": "int8", "C": "int16", "s": "int16", "S": "int32", "i": "int32", "I": "int64",
@@ -47,8 +46,6 @@ def schema_of(columns: Any, primary_key: str | Sequence[str] | None = None, *,
     declarations = None
     key_advice = '{"id": "int64 key", ...}'
     if isinstance(columns, type):
-        from kudu_storage.table.class_columns import columns_of, declarations_of
-
         declarations = declarations_of(columns)
         columns, defaults = columns_of(columns, types or {})
         key_advice = 'primary_key="id"'

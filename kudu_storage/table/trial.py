@@ -1,6 +1,4 @@
 """A dry run of a write: which rows of an Arrow stream a table would take, found without writing to it."""
-from __future__ import annotations
-
 from array import array
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass

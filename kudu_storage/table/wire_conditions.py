@@ -1,6 +1,4 @@
 """The conditions of a write and the leader's verdicts, as conditional_writes.proto encodes them. Pure."""
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Final
 

@@ -14,8 +14,6 @@ concurrent tasks share their round trips and syncs. A write of several steps, su
  F6  A cancelled stream asks its source for nothing more. The program's exit waits for a read that has begun, because a
      daemon thread that wakes within pyarrow during the exit aborts the process.
 """
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import copy

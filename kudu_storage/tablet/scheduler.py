@@ -28,8 +28,6 @@ S12 A running merge that could have waited (policies.P3) pauses during a burst o
 Lock order: `_choosing`, then that of `_condition`. Neither is held while an action runs. May not touch: files, or
 tablets except through Maintained. The memory budget, the records and their JSON are in scheduling/.
 """
-from __future__ import annotations
-
 import _thread
 import atexit
 import contextlib

@@ -7,8 +7,6 @@ executor's threads and the interpreter joins all threads, without notifying them
 
 May not touch: logs.
 """
-from __future__ import annotations
-
 import contextlib
 import threading
 import weakref

@@ -14,8 +14,6 @@ Log GC races with new anchors as follows. It reads holders(), makes a plan, and 
 that it will keep. That call either returns an anchor that arrived in between, or makes every later register() below the
 index raise Collected. Only then may files be removed.
 """
-from __future__ import annotations
-
 import _thread
 import time
 from collections import deque

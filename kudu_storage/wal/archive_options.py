@@ -1,6 +1,4 @@
 """Validates the options `archive` and `archive_timeout`. Contacts no store."""
-from __future__ import annotations
-
 import os
 from dataclasses import field
 from typing import Any, Final

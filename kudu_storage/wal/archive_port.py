@@ -1,6 +1,4 @@
 """What a log needs of its archive. Only a log that has one imports the package `archive`."""
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, Protocol
 

@@ -7,8 +7,6 @@ E2  Its segment counts only while the log has that very file, so a truncation by
 E3  A record that is corrupt still says that the log has an archive.
 E4  A gap is recorded before archiving goes on behind it, and only a reset removes it.
 """
-from __future__ import annotations
-
 import contextlib
 import os
 from typing import Final, NamedTuple

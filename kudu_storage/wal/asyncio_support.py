@@ -1,39 +1,30 @@
 """The log's support for asyncio. It imports log_waiters.py, and so asyncio, only when the first token is awaited."""
-from __future__ import annotations
-
 import _thread
 import functools
 import weakref
 from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from kudu_storage._native.wal.writer import Append, LogWriter
 from kudu_storage.process.event_loop import running_loop
-
-if TYPE_CHECKING:
-    from kudu_storage.wal.blocking_waits import WriterHolder
-    from kudu_storage.wal.log_waiters import LoopWaiters
+lazy from kudu_storage.wal import log_waiters
+lazy from kudu_storage.wal.blocking_waits import WriterHolder
+lazy from kudu_storage.wal.log_waiters import LoopWaiters, append_in_line
 
 
 @functools.cache
 def line_appender() -> Callable[[WriterHolder, list[Any], float | None], Awaitable[Append]]:
     """Return `log_waiters.append_in_line()`. An import statement in each call would cost as much as the append."""
-    from kudu_storage.wal.log_waiters import append_in_line
-
     return append_in_line
 
 
 async def within[T](timeout_s: float | None, start: Callable[[], Awaitable[T]], what: str) -> T:
     """Await what `start` returns, or raise a WaitTimeout that names what it has waited for."""
-    from kudu_storage.wal import log_waiters
-
     running_loop()
     return await log_waiters.within(timeout_s, start(), what)
 
 
 async def sleep(seconds: float) -> None:
-    from kudu_storage.wal import log_waiters
-
     await log_waiters.sleep(seconds)
 
 
@@ -57,8 +48,6 @@ class Awaiting:
         """Create the waiters for a writer whose token is awaited. Threads with different loops may call it
         concurrently.
         """
-        from kudu_storage.wal.log_waiters import LoopWaiters
-
         with self._mutex:
             if self._waiters is None:
                 self._waiters = LoopWaiters(self._writer)
@@ -80,8 +69,6 @@ def _factory(awaiting: weakref.ref[Awaiting]) -> Callable[[LogWriter], None]:
         if found is not None:
             found.make(waited_on)
             return
-        from kudu_storage.wal.log_waiters import LoopWaiters
-
         LoopWaiters(waited_on)          # the log is gone: its writer is closed, and no token waits
 
     return make_waiters

@@ -1,6 +1,4 @@
 """Runs log GC once a second, in a thread that ends with its log and does not keep the log alive."""
-from __future__ import annotations
-
 import functools
 import weakref
 from collections.abc import Callable

@@ -1,6 +1,4 @@
 """The waits of threads and greenlets for entries, and for room in the queue. Those of tasks are in log_waiters.py."""
-from __future__ import annotations
-
 import contextlib
 import math
 import time

@@ -5,8 +5,6 @@ O1  A bad segment, which is missing, corrupt or unreadable, fails only the reade
 O2  Any later segment may replace an operation. So a reader inspects all of them, unless the log index has the operation
     in the log's current term: Raft replaces none by one of the same term.
 """
-from __future__ import annotations
-
 import contextlib
 import copy
 import itertools

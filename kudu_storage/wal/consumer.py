@@ -4,8 +4,6 @@ The turn is a lock on the consumer's file, so it ends with the process that hold
 lock is held, because the previous reader may commit until then. If the file is lost, a second reader can begin on
 a new one, and the first gives way at its next commit.
 """
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import math

@@ -9,8 +9,6 @@ C2  No position is above the next index. Positions move back before a truncation
 C3  A consumer whose file is corrupt, or missing although the manifest names it, begins at the first retained entry. So
     does one whose position is below that entry, which only an outdated file or a repair explains (C1).
 """
-from __future__ import annotations
-
 import _thread
 import errno
 import os

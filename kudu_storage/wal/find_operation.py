@@ -1,6 +1,4 @@
 """Finds an operation in segment files, without a log index. Read-only."""
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from kudu_storage._native.wal.entry import EntryTally

@@ -4,8 +4,6 @@ Archives and backups need both, to tell a log that was truncated from a copy tha
 announced before it begins, and the log's next recovery records how far it has come. If a full disk prevents that, they
 see two histories and ask.
 """
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

@@ -1,6 +1,4 @@
 """Reserves the parts of a log's lock file that sharing writes (shared/layout.py), so that a full log can be shared."""
-from __future__ import annotations
-
 from typing import Final
 
 from kudu_storage._native.base.in_place import reserve, write_in_place

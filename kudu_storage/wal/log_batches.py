@@ -1,6 +1,4 @@
 """The forms in which a leader forwards operations as bytes: serialised batches, and their summaries. Pure."""
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, Final
 

@@ -1,6 +1,4 @@
 """Finds or creates a log's directory and locks it against other writers."""
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import os

@@ -5,8 +5,6 @@ the segments. Its number is the directory's format version. Its details name the
 line, so that the log notices when they were left behind. Each opening for writing makes it again, so it is
 synced only when it loses a name: otherwise a power loss could bring back a consumer that was dropped.
 """
-from __future__ import annotations
-
 import contextlib
 import errno
 import os
@@ -23,6 +21,7 @@ from kudu_storage.fs.files.verdict import FileState, State, Verdict, judge
 from kudu_storage.wal.log_warnings import warn
 from kudu_storage.wal.manifest import has_intact_names, read_log_manifest, recorded_consumers
 from kudu_storage.wal.number_file import NumberFile
+lazy from kudu_storage.fs.files.checked_json import load_record
 
 _JUDGED = (Encoding.SLOTS, Encoding.RECORD, Encoding.MANIFEST)
 _SAMPLE_BYTES = 4096
@@ -89,8 +88,6 @@ def _state_of(kind: FileKind, path: str) -> State:
 
 def _is_intact(kind: FileKind, path: str) -> bool:
     if kind.encoding is Encoding.RECORD:
-        from kudu_storage.fs.files.checked_json import load_record  # A log starts faster without JSON.
-
         try:
             load_record(kind, path, lambda value: value)
         except (BadChecksum, BadFormat, MissingKey) as error:

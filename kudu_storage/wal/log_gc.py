@@ -8,8 +8,6 @@ D2  Files are removed oldest first, each durably before the next, so a crash lea
 D3  A retained operation is durable before any segment leaves the log. A power loss could otherwise leave no segment.
 D4  Automatic log GC inspects old segments only up to the first that stays, so its result may not list all that do.
 """
-from __future__ import annotations
-
 import contextlib
 import errno
 import functools

@@ -10,8 +10,6 @@ X2  After clear_above(), no slot lies beyond the log's end.
 Does blocking I/O. May not touch: segments. Only the process that has the log open for writing may call clear_above()
 and remove_below().
 """
-from __future__ import annotations
-
 import errno
 import os
 import re

@@ -5,8 +5,6 @@ exactly after the last intact entry. Bytes that were being written at a crash ca
 order. So an entry that lacks an entire sector is torn, whatever follows it. Such a sector reads as zeros, because space
 is preallocated and never overwritten. Other corruption before valid entries is an error there too.
 """
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress

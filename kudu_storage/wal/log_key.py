@@ -3,8 +3,6 @@
 A log in the `wals` directory of a server, tablet or replica has the key of that root. Any other has an instance file of
 its own.
 """
-from __future__ import annotations
-
 import os
 
 from kudu_storage._native.base.disk import Disk

@@ -3,8 +3,6 @@
 Only acknowledged entries of the active segment are read, and replaced operations are skipped.
 May not touch: files, except to read them.
 """
-from __future__ import annotations
-
 import copy
 import dataclasses
 import errno
@@ -39,6 +37,7 @@ from kudu_storage.wal.reader import Segment, open_segment
 from kudu_storage.wal.report import operations_text
 from kudu_storage.wal.retention import SegmentFacts
 from kudu_storage.wal.segment_list import SegmentList
+lazy from kudu_storage.wal.way_out import way_out
 
 __all__ = ["LogReading", "Source", "View", "fingerprint_of", "is_fault_of_segment"]
 
@@ -213,8 +212,6 @@ def _unreadable(cause: KuduStorageError, facts: SegmentFacts, below: int) -> Kud
 
 
 def _advised(error: KuduStorageError, directory: str) -> KuduStorageError:
-    from kudu_storage.wal.way_out import way_out  # A log starts faster without it.
-
     if is_loss(error):
         error.advice = way_out(directory)
     return error

@@ -7,8 +7,6 @@ The recovered tail, metadata and directory are synced before the caller learns w
 its tail, the last segment is closed with a footer, so the writer always starts a new segment. Nothing is changed until
 the log has been checked, so a rejected log is left as it was.
 """
-from __future__ import annotations
-
 import errno
 import os
 import struct
@@ -45,6 +43,8 @@ from kudu_storage.wal.segment_rewrite import PENDING_TRUNCATION, TEMPORARY_PREFI
 from kudu_storage.wal.segment_writers import SegmentWriter, writer_of
 from kudu_storage.wal.short_runs import OPENINGS_MAX
 from kudu_storage.wal.survey import DOUBT
+lazy from kudu_storage.fs.set_aside import set_aside_from_log
+lazy from kudu_storage.wal.lineage import settle_truncation
 
 INDEX_MAX: Final = 1 << 62
 _PIECE_BYTES: Final = MIB
@@ -94,8 +94,6 @@ def _recover(directory: str, disk: Disk, tablet_id: bytes | None, is_brief: bool
     with surveyed(directory, tablet_id, is_brief=is_brief) as found:
         _warn_of_possible_losses(directory, found)
         if leftovers := [file.file.path for file in found.survey.files if file.verdict == "leftover"]:
-            from kudu_storage.fs.set_aside import set_aside_from_log  # A log starts faster without pathlib.
-
             # Kudu and earlier releases would refuse the directory for them.
             warn(f"{directory}: moved the leftover files to {set_aside_from_log(directory, leftovers, disk)}")
         for file in found.survey.files:
@@ -113,8 +111,6 @@ def _recover(directory: str, disk: Disk, tablet_id: bytes | None, is_brief: bool
             raise
         record_recovery(directory, found.new_manifest(), disk)
         if exists(os.path.join(directory, PENDING_TRUNCATION)):
-            from kudu_storage.wal.lineage import settle_truncation  # A log starts faster without JSON.
-
             settle_truncation(directory, recovered.segments, recovered.last.index, disk)
         return recovered
 

@@ -1,6 +1,4 @@
 """Collects a log's terms, configurations and last COMMIT in one native pass, for a replica's startup."""
-from __future__ import annotations
-
 from kudu_storage._native.wal.operations import LogScan
 from kudu_storage.wal.reader import list_segments, open_segment
 

@@ -1,6 +1,4 @@
 """Syncs an open log whose writer does not sync each group, and tells its manifest. Does blocking I/O."""
-from __future__ import annotations
-
 import errno
 import os
 from collections.abc import Iterator

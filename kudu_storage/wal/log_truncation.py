@@ -4,8 +4,6 @@ A crash at any point leaves a log that ends at `index` or at one of its later en
 first, each durably before the next. A partly retained segment is replaced by a shorter copy, because the COMMITs of
 retained operations can come after removed operations, even in later segments.
 """
-from __future__ import annotations
-
 import itertools
 import os
 from collections.abc import Iterator
@@ -24,6 +22,7 @@ from kudu_storage.wal.manifest import record_truncation
 from kudu_storage.wal.reader import Segment, list_segments, open_segment
 from kudu_storage.wal.segment_rewrite import rewrite_segment
 from kudu_storage.wal.segment_writers import writer_id_of
+lazy from kudu_storage.wal import lineage
 
 
 def truncate_segments(directory: str, index: int, disk: Disk, *, is_archived: bool = False) -> None:
@@ -32,8 +31,6 @@ def truncate_segments(directory: str, index: int, disk: Disk, *, is_archived: bo
     An archived log keeps its first segment even if that becomes empty. It would otherwise lose its id, and have nothing
     with which to tell its archive.
     """
-    from kudu_storage.wal import lineage  # A log starts faster without JSON.
-
     is_archived = is_archived or exists(os.path.join(directory, ARCHIVE_RECORD))
     record_truncation(directory, index, disk)
     _remove_replaced(directory, index, disk)

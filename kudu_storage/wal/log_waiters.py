@@ -8,8 +8,6 @@ E3  A descriptor is closed only when the log no longer writes to it and its loop
 
 May not touch: files.
 """
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import contextvars

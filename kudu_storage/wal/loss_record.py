@@ -4,8 +4,6 @@ Q1  It is replaced atomically. On a full disk its one sector is overwritten, so 
 Q2  A corrupt record counts as that of a crashed machine. Opening the log warns of it, and the next write replaces it.
 Q3  Releases up to 0.6.0 had a marker for each fact. Only this module reads those, and its next write removes them.
 """
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -12,8 +12,6 @@ M3  It has the name of a temporary file. So Kudu and earlier releases, which wou
 M4  A manifest that is corrupt or unreadable counts as none. One that must shrink and cannot be written is removed.
 M5  It names the log's consumers, so that a lost position does not look like a dropped consumer. M1 holds for them too.
 """
-from __future__ import annotations
-
 import contextlib
 import enum
 import errno

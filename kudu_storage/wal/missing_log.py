@@ -1,6 +1,4 @@
 """Builds the error for a path that holds no log, with the nearby logs that may have been meant. Read-only."""
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from itertools import islice

@@ -7,8 +7,6 @@ valid:
     offset 20, 532  version u32, CRC-32 of the count, the number and the version u32; 0.6.0 neither reads nor writes it
     offset 1024     optional: size u32, details, CRC-32 of the valid record's count and number and of the details u32
 """
-from __future__ import annotations
-
 import contextlib
 import os
 import struct

@@ -1,7 +1,5 @@
 """Validates and parses the write options of Log.open(). Opens nothing."""
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from kudu_storage.common.limits import MIB
 from kudu_storage.common.sizes import parse_bytes
@@ -9,10 +7,8 @@ from kudu_storage.common.structs import struct
 from kudu_storage.common.times import duration_seconds
 from kudu_storage.errors import InvalidArgument, WrongType
 from kudu_storage.wal.retention import RetentionPolicy
-
-if TYPE_CHECKING:
-    from kudu_storage.wal.archive_options import ArchiveOptions
-    from kudu_storage.wal.scrub_options import ScrubOptions
+lazy from kudu_storage.wal.archive_options import ArchiveOptions
+lazy from kudu_storage.wal.scrub_options import ScrubOptions
 
 
 class _Default(str):
@@ -46,8 +42,8 @@ class LogOptions:
     retention: RetentionPolicy
     auto_gc: bool = False
     waits_for_room: bool = False
-    archive: ArchiveOptions | None = None
-    scrub: ScrubOptions | None = None
+    archive: "ArchiveOptions | None" = None
+    scrub: "ScrubOptions | None" = None
     zero_ahead: bool = True
 
     @property
@@ -91,8 +87,6 @@ def check_archive(archive: object, timeout: object, *, read_only: bool = False) 
     if read_only:
         raise InvalidArgument("cannot archive the log with read_only=True",
                               advice="pass archive where it is opened for writing")
-    from kudu_storage.wal.archive_options import ArchiveOptions  # Other logs start faster without it.
-
     return ArchiveOptions.of(archive, timeout)
 
 
@@ -105,8 +99,6 @@ def check_scrub(scrub: object, rate: int | str | None, *, read_only: bool = Fals
     if read_only:
         raise InvalidArgument("cannot scrub with read_only=True",
                               advice="pass scrub where it is opened for writing, or run `kudu-storage scrub`")
-    from kudu_storage.wal.scrub_options import ScrubOptions  # Other logs start faster without it.
-
     return ScrubOptions.of(scrub, rate)
 
 

@@ -1,6 +1,4 @@
 """Tells a program's own entries from the operations of a tablet. Read-only."""
-from __future__ import annotations
-
 import itertools
 from typing import Final
 

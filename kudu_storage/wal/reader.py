@@ -6,8 +6,6 @@ S1  A segment counts as closed only if its last 12 bytes carry the footer magic.
 S2  A length from the file is checked against its limit and the file's size before it is used.
 S3  Nothing here decides what to do about corruption. It is reported with its position and what is intact before it.
 """
-from __future__ import annotations
-
 import itertools
 import os
 import re
@@ -16,7 +14,9 @@ import struct
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import field, replace
-from typing import TYPE_CHECKING, Any, Final, Literal
+from typing import Any, Final, Literal
+
+lazy from google.protobuf.message import DecodeError, Message
 
 from kudu_storage._native.wal.entry import EntryTally
 from kudu_storage._native.wal.segment import BatchChunk, SegmentScanner, find_entry_header, read_batch_at
@@ -46,9 +46,6 @@ from kudu_storage.protos import message_class, unknown_fields
 from kudu_storage.wal.manifest import WAY_OUT, Position
 from kudu_storage.wal.report import Problem, error_class, operations_text
 from kudu_storage.wal.segment_writers import continues
-
-if TYPE_CHECKING:
-    from google.protobuf.message import Message
 
 HEADER_MAGIC: Final = b"kudulogf"
 FOOTER_MAGIC: Final = b"closedls"
@@ -480,8 +477,6 @@ def _has_unknown_field(message: Message, number: int) -> bool:
 
 
 def _parse(name: str, data: bytes, what: str, place: dict[str, Any]) -> Any:
-    from google.protobuf.message import DecodeError
-
     message: Any = message_class(name)()
     try:
         message.ParseFromString(data)

@@ -1,6 +1,4 @@
 """The results of checking a log, as plain values: a report for each segment, and problems. Pure."""
-from __future__ import annotations
-
 from dataclasses import asdict, dataclass
 from typing import Any, Literal
 

@@ -1,16 +1,12 @@
 """What an opening needs of its repository. That package is above logs and tablets, so it is reached by name."""
-from __future__ import annotations
-
 import importlib
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Protocol, cast
+from typing import Protocol, cast
 
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.wal.options import check_types
-
-if TYPE_CHECKING:
-    from kudu_storage.background.openings import Closable
-    from kudu_storage.fs.roots import ServerRoots
+lazy from kudu_storage.background.openings import Closable
+lazy from kudu_storage.fs.roots import ServerRoots
 
 
 class RepositoryPort(Protocol):

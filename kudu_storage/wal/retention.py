@@ -11,8 +11,6 @@ G5  If the log has an archive, a segment that is not in it yet is never removed,
 Kudu's rules are in consensus/log.cc (GetPrefixSizeToGC). Anchors and the last durable index correspond to its retention
 index for durability. A replica retains operations for its lagging peers with anchors too.
 """
-from __future__ import annotations
-
 import itertools
 from bisect import bisect_right
 from collections.abc import Sequence

@@ -1,6 +1,4 @@
 """The options of a store's scrub, and what a log needs of it. The package `scrub` builds on the log. Opens nothing."""
-from __future__ import annotations
-
 from typing import Any, Final, NamedTuple, Protocol
 
 from kudu_storage.common.limits import SCRUB_BYTES_PER_S

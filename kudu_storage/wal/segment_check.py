@@ -2,8 +2,6 @@
 
 survey.py and offline_log.py check what lies between the files. May not touch: anything but the file.
 """
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Callable, Generator, Iterator

@@ -3,8 +3,6 @@
 J1  A zero-filled or torn tail of an unclosed last segment is the normal end of a log, unless it was synced.
 J2  A problem that implies missing entries stops replay. A problem with the footer alone does not.
 """
-from __future__ import annotations
-
 from dataclasses import field
 
 from kudu_storage._native.wal.segment import SegmentScanner

@@ -1,6 +1,4 @@
 """Builds the header of a new log segment: tablet id, compression codec and schema."""
-from __future__ import annotations
-
 from typing import Final
 
 from kudu_storage.common.limits import SEGMENT_HEADER_BYTES_MAX

@@ -1,6 +1,4 @@
 """The segments of a log at one moment, arranged so that no question of a reader has to visit them all. Pure."""
-from __future__ import annotations
-
 import itertools
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator

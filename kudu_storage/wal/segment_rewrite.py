@@ -1,6 +1,4 @@
 """Replaces a segment by a copy with another end. Does blocking I/O."""
-from __future__ import annotations
-
 import itertools
 import os
 from collections.abc import Iterable

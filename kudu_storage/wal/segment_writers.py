@@ -4,11 +4,11 @@ Two copies of a log that are both written use the same sequence numbers, terms a
 random id, and its segment headers carry that id and the id of the writer that it continues (docs/formats/wal.md).
 Segments that Kudu or a release before 0.5.0 wrote have no writer, and fit any neighbour.
 """
-from __future__ import annotations
-
 import os
 import struct
 from typing import NamedTuple
+
+lazy from google.protobuf.message import DecodeError
 
 from kudu_storage._native.base.crc32c import crc32c
 from kudu_storage.protos import pb
@@ -40,8 +40,6 @@ class SegmentWriter(NamedTuple):
 
 def writer_of(header: pb.LogSegmentHeaderPB) -> SegmentWriter | None:
     """Return the writer that a segment's header records, or None if it has none or that field is corrupt."""
-    from google.protobuf.message import DecodeError
-
     try:
         stored = pb.SegmentHeaderExtrasPB.FromString(header.SerializePartialToString()).writer
     except DecodeError:

@@ -5,8 +5,6 @@ Each opening that writes leaves a segment. Log GC is overdue once the segments o
 U1  A program can take its anchors only after opening. So log GC at opening keeps what the previous opening anchored.
 U2  It also keeps the newest segments, in which the guests of a shared tablet's last owner look up their writes.
 """
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Sequence

@@ -2,8 +2,6 @@
 
 A process that is only slow is waited for, so the call has the same result as in a thread.
 """
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 

@@ -11,8 +11,6 @@ Y5  A file below the recorded start that does not connect to the log is a leftov
 Y6  A brief survey skips old segments that are all listed and that the manifest records as synced. It finds no problem:
     if anything is amiss, all segments are surveyed.
 """
-from __future__ import annotations
-
 import contextlib
 import itertools
 import os

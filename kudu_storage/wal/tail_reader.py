@@ -8,8 +8,6 @@ F3  An event loop never waits for the disk here: entries that are not cached are
 
 May not touch: files, except to read them.
 """
-from __future__ import annotations
-
 import contextlib
 import math
 import sys
@@ -33,6 +31,7 @@ from kudu_storage.wal.blocking_waits import wait_written
 from kudu_storage.wal.log_directory import LogDirectory
 from kudu_storage.wal.log_reader import LogReading, Source, View
 from kudu_storage.wal.segment_list import SegmentList
+lazy from kudu_storage.wal.log_waiters import written
 
 # Bytes that are read at once in an event loop.
 _PART_BYTES: Final = 64 << 10
@@ -259,8 +258,6 @@ class LogFollower(Iterator[Entry], AsyncIterator[Entry]):
 
     async def _await_next(self, log: FollowedLog) -> bool:
         """Await the next entry. Returns False after the timeout, or if the log is closed."""
-        from kudu_storage.wal.log_waiters import written
-
         writer = log.writer
         try:
             return await written(writer, self._index, self._timeout)

@@ -2,8 +2,6 @@
 
 A store is given by its roots. For a plain log, all of them are its directory.
 """
-from __future__ import annotations
-
 import contextlib
 import os
 import shlex
@@ -16,6 +14,7 @@ from kudu_storage.fs.files.layout import BACKUPS, WALS, tablet_id_by_path
 from kudu_storage.fs.object_stores.paths import address_prefix
 from kudu_storage.fs.roots import ServerRoots, single_root
 from kudu_storage.wal.manifest import WAY_OUT
+lazy from kudu_storage.wal.archive_record import read_record
 
 LOST_ROWSET: Final = "the rows in a rowset with a bad block, unless a log has all operations"
 KEY_HINT: Final = "it asks for the file with the key, which --encryption_key_file also names"
@@ -44,8 +43,6 @@ def is_embedded(directory: str | os.PathLike[str]) -> bool:
 
 def archives_of(roots: ServerRoots) -> list[str]:
     """Return the archives that are known to have segments of a store's logs."""
-    from kudu_storage.wal.archive_record import read_record
-
     found = []
     for directory in roots.wal_root, *sorted(roots.wal_root.glob(f"{WALS}/*")):
         with contextlib.suppress(OSError):

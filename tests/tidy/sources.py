@@ -49,17 +49,32 @@ def ours_of(path: Path, *, for_annotations: bool = True) -> set[str]:
     return {name for name in imports_of(path, for_annotations=for_annotations) if name.split(".")[0] in PACKAGES}
 
 
-def _of_python(node: ast.AST, for_annotations: bool) -> Iterator[tuple[str, str]]:
+def _of_python(tree: ast.Module, for_annotations: bool) -> Iterator[tuple[str, str]]:
     """`from a import b` gives a and a.b, whatever b is."""
-    if isinstance(node, ast.Import):
-        yield from ((alias.name, alias.name) for alias in node.names)
-    elif isinstance(node, ast.ImportFrom):
-        assert node.level == 0, "imports are absolute"
-        yield from ((str(node.module), f"{node.module}.{alias.name}") for alias in node.names)
-    is_left_out = not for_annotations and isinstance(node, ast.If) and ast.unparse(node.test) == "TYPE_CHECKING"
-    for child in node.orelse if is_left_out else ast.iter_child_nodes(node):
-        if not isinstance(child, ast.expr):
-            yield from _of_python(child, for_annotations)
+    evaluated = set(_evaluated_names(tree))
+    for node in ast.walk(tree):
+        if isinstance(node, (ast.Import, ast.ImportFrom)):
+            assert not getattr(node, "level", 0), "imports are absolute"
+            for alias in node.names:
+                if for_annotations or not node.is_lazy or bound_name(alias) in evaluated:
+                    yield (alias.name, alias.name) if isinstance(node, ast.Import) else (
+                        str(node.module), f"{node.module}.{alias.name}")
+
+
+def bound_name(alias: ast.alias) -> str:
+    return alias.asname or alias.name.partition(".")[0]
+
+
+def _evaluated_names(node: ast.AST) -> Iterator[str]:
+    """The names that the code uses outside of annotations and type aliases."""
+    if isinstance(node, ast.Name):
+        yield node.id
+    elif not isinstance(node, ast.TypeAlias):
+        for field, value in ast.iter_fields(node):
+            if field not in ("annotation", "returns", "type_params"):
+                for child in value if isinstance(value, list) else [value]:
+                    if isinstance(child, ast.AST):
+                        yield from _evaluated_names(child)
 
 
 def _of_cython(text: str) -> Iterator[tuple[str, str]]:

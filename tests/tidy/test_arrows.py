@@ -96,7 +96,7 @@ NATIVE_IN = {
         "wal.log_caches": "the limit that the caches of all logs share",
     },
 }
-PURE = {"__future__", "bisect", "collections", "dataclasses", "enum", "typing", "cython", "libc.stdint", "libc.stdlib"}
+PURE = {"bisect", "collections", "dataclasses", "enum", "typing", "cython", "libc.stdint", "libc.stdlib"}
 NETWORK = {"socket", "asyncio", "ssl", "http", "urllib"}
 
 

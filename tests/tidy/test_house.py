@@ -7,7 +7,7 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from tidy.sources import PACKAGES, ROOT, SOURCES, name_of, syntax_of
+from tidy.sources import PACKAGES, ROOT, SOURCES, bound_name, name_of, syntax_of
 
 pytestmark = pytest.mark.shared_fork        # Each source is parsed only once.
 FUNCTION = r"^[ ]*cdef (?!extern|class)[\w *\[\].]*?\w+\(([^()]|\([^()]*\))*\)([^\n]*)"
@@ -54,6 +54,20 @@ def test_no_native_destructor_follows_a_reference_that_the_garbage_collector_cle
 
 def test_each_module_says_what_it_is_for() -> None:
     assert not [name_of(path) for path in python_in(*PACKAGES) if not ast.get_docstring(syntax_of(path))]
+
+
+def test_no_field_of_a_dataclass_runs_a_lazy_import() -> None:
+    """Dataclasses and named tuples evaluate their annotations when they are defined."""
+    wrong = []
+    for path in python_in(*PACKAGES):
+        statements = syntax_of(path).body
+        lazy = {bound_name(alias) for node in statements if getattr(node, "is_lazy", False) for alias in node.names}
+        classes = [node for node in statements if isinstance(node, ast.ClassDef) and re.search(
+            "dataclass|struct|NamedTuple", " ".join(map(ast.unparse, node.decorator_list + node.bases)))]
+        wrong += [f"{name_of(path)}:{field.lineno}" for node in classes
+                  for field in node.body if isinstance(field, ast.AnnAssign)
+                  if lazy & {name.id for name in ast.walk(field.annotation) if isinstance(name, ast.Name)}]
+    assert not wrong, "put these annotations in quotes"
 
 
 def test_no_finalizer_swallows_ctrl_c() -> None:

@@ -1,6 +1,4 @@
 """What a fork of the supervisor does to become a server."""
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import importlib
@@ -12,6 +10,7 @@ from typing import Final, NoReturn
 
 from kudu_storage.errors import KuduStorageError
 from kudu_storage.process import own_process
+lazy from kudu_servers.base.process import run_until_signal
 
 SIGNALS: Final = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGCHLD)      # that the supervisor handles
 _OURS: Final = {"master": ("kudu_servers.master", "Master"), "tserver": ("kudu_servers.tserver.server", "TabletServer")}
@@ -76,8 +75,6 @@ def close_inherited() -> None:
 
 
 def _serve(kind: str, flags: list[str]) -> None:
-    from kudu_servers.base.process import run_until_signal
-
     module, name = _OURS[kind]
     server = getattr(importlib.import_module(module), name)(*flags)
     run_until_signal(server, server.flags, kind)

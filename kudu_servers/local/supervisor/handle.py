@@ -1,6 +1,4 @@
 """The owner's end of a supervisor. Thread-safe."""
-from __future__ import annotations
-
 import gc
 import itertools
 import json

@@ -1,6 +1,4 @@
 """The supervisor's loop: it serves its owner's requests, records which servers have exited, and cleans up."""
-from __future__ import annotations
-
 import contextlib
 import json
 import os

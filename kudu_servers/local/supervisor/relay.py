@@ -6,8 +6,6 @@
  P3  The port of a server that has ended refuses connections, as the server's own would.
  P4  A server takes each relayed connection for one of its own user. So the relay refuses other users in its place.
 """
-from __future__ import annotations
-
 import contextlib
 import os
 import socket
@@ -20,6 +18,9 @@ from typing import Final
 
 from kudu_servers.local.supervisor import HOST
 from kudu_storage.errors import Unsupported
+lazy from kudu_storage.rpc.core.codes import RpcCode
+lazy from kudu_storage.rpc.core.framing import NEGOTIATE_CALL_ID, encode_error
+lazy from kudu_storage.rpc.local_users import LocalUsers
 
 _CHUNK_BYTES: Final = 120 * 1024        # below the size from which malloc maps memory for each call
 _HOST_IN_PROC: Final = f"{int.from_bytes(socket.inet_aton(HOST), sys.byteorder):08X}"
@@ -124,10 +125,6 @@ class Relay:
 
 def _refuses(caller: socket.socket) -> bool:
     """Send another user the server's error, and close the connection (P4)."""
-    from kudu_storage.rpc.core.codes import RpcCode
-    from kudu_storage.rpc.core.framing import NEGOTIATE_CALL_ID, encode_error
-    from kudu_storage.rpc.local_users import LocalUsers
-
     with contextlib.closing(LocalUsers()) as users:
         refusal = users.refusal_of(caller)
     if refusal is not None:

@@ -8,8 +8,6 @@
      addresses again, so neither a lost response nor one from a deposed leader leaves it with a wrong one.
 May not touch: files. Runs on the event loop.
 """
-from __future__ import annotations
-
 import asyncio
 import logging
 import secrets

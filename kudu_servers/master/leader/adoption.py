@@ -7,8 +7,6 @@
  D4  A tablet that the rebuild has left out is never adopted (rules/rebuilding.B9).
 May not touch: files. Runs on the event loop.
 """
-from __future__ import annotations
-
 import logging
 import time
 from collections.abc import Iterable

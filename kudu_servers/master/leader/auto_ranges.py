@@ -3,8 +3,6 @@
 Each change is planned and written under the leader's lock, so it never follows a policy that was changed meanwhile.
 May not touch: files, sockets. Runs on the event loop.
 """
-from __future__ import annotations
-
 import asyncio
 import logging
 import time

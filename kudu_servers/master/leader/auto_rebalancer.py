@@ -6,8 +6,6 @@
  N3  Both kinds of rounds run in one task, so leaders are not moved while replicas are.
 May not touch: files. Runs on the event loop; planning runs in a thread.
 """
-from __future__ import annotations
-
 import asyncio
 import logging
 import time

@@ -9,8 +9,6 @@
      has given up on that heartbeat, and reports its changes again.
 May not touch: files. Runs on the event loop.
 """
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

@@ -4,8 +4,6 @@
  K2  Deleted tables and tablets are kept, so that a server that comes back is told to delete its replicas.
 May not touch: files, sockets.
 """
-from __future__ import annotations
-
 import time
 from collections import Counter, defaultdict
 from collections.abc import Hashable, Iterable

@@ -2,8 +2,6 @@
 
 All functions raise MasterRefusal. May not touch: files, sockets.
 """
-from __future__ import annotations
-
 import logging
 import time
 from collections.abc import Iterable

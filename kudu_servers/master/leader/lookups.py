@@ -2,8 +2,6 @@
 
 May not touch: files, sockets.
 """
-from __future__ import annotations
-
 import bisect
 import time
 from typing import Any, Final

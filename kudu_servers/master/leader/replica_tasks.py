@@ -3,8 +3,6 @@
 A configuration change carries the index of the configuration on which it was decided. So a master that is deposed or
 out of date changes nothing. May not touch: files. Runs on the event loop.
 """
-from __future__ import annotations
-
 import asyncio
 import logging
 import time

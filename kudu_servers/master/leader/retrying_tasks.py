@@ -7,8 +7,6 @@
      leader, and the remaining work follows from that report.
 May not touch: files. Runs on the event loop.
 """
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable

@@ -1,6 +1,4 @@
 """Waiting until a condition holds. Runs on one loop's thread."""
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Callable

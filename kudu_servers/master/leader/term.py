@@ -6,8 +6,6 @@
  L3  A change is written only in the term in which it was decided.
 May not touch: files. Runs on the event loop; work that grows with a request runs in a thread, under the lock.
 """
-from __future__ import annotations
-
 import asyncio
 import logging
 import uuid

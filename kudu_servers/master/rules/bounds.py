@@ -3,8 +3,6 @@
 A range is [lower, upper), and an empty key is unbounded. An exclusive lower bound or an inclusive upper bound is moved
 to the next possible key.
 """
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 

@@ -1,6 +1,4 @@
 """The catalog's entries for tables and tablets, and their states. Pure."""
-from __future__ import annotations
-
 import time
 from enum import IntEnum
 from typing import Final

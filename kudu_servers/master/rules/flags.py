@@ -1,6 +1,4 @@
 """A master's flags, with Kudu's names and defaults. Pure."""
-from __future__ import annotations
-
 from dataclasses import fields, replace
 from typing import Final
 

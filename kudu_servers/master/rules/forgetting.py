@@ -2,8 +2,6 @@
 
 With it, a client tells a forgotten tablet from a lost one (ForgottenTabletsPB). Kudu's master skips the field.
 """
-from __future__ import annotations
-
 from kudu_storage.protos import pb
 
 

@@ -3,8 +3,6 @@
  P1  Ranges do not overlap, but there may be gaps between them.
  P2  All ranges have as many hash dimensions as the table, so that partition keys compare as bytes.
 """
-from __future__ import annotations
-
 import bisect
 import itertools
 import math

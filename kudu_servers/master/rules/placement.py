@@ -5,8 +5,6 @@ tablet's replicas; doubtful servers come last; and the replicas of a dimension l
 cluster are spread evenly. Loads are counted from the catalog, not reported by servers. Ties are broken at random, so
 that servers do not form fixed groups whose members would re-replicate only from each other.
 """
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Hashable, Iterable, Mapping, Sequence
 from random import Random

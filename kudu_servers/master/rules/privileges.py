@@ -5,8 +5,6 @@ These are Kudu's rules for Ranger, with a table's name in place of its database,
  N1  ALTER alone does not reveal a column. Renaming a column could give it a name that the user may select, and upserts
      compare their values with those of a version column. So both changes also need SELECT on the whole table.
 """
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

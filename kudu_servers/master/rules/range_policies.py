@@ -2,8 +2,6 @@
 
 The policy is not in the entry's `extra_config`, which tablets log and Kudu's master builds anew when it changes.
 """
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from datetime import datetime

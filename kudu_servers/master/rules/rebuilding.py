@@ -15,8 +15,6 @@
  B9  A tablet that is left out gets a marker, so that it is not adopted later: a deleted tablet whose ID derives from
      its own. With its own ID, masters would delete its replicas.
 """
-from __future__ import annotations
-
 import hashlib
 from bisect import bisect_left
 from collections import defaultdict
@@ -52,7 +50,7 @@ class Reported(NamedTuple):
     """
 
     server: str
-    entry: pb.ListTabletsResponsePB.StatusAndSchemaPB
+    entry: "pb.ListTabletsResponsePB.StatusAndSchemaPB"
     voter_count: int = 0
     lacking_count: int = 0
 
@@ -72,9 +70,9 @@ class Rebuilt:
         shortfalls: A sentence for each table that lacks tablets, or may lack some.
     """
 
-    tables: dict[bytes, pb.SysTablesEntryPB] = field(default_factory=dict)
-    tablets: dict[bytes, pb.SysTabletsEntryPB] = field(default_factory=dict)
-    markers: dict[bytes, pb.SysTabletsEntryPB] = field(default_factory=dict)
+    tables: "dict[bytes, pb.SysTablesEntryPB]" = field(default_factory=dict)
+    tablets: "dict[bytes, pb.SysTabletsEntryPB]" = field(default_factory=dict)
+    markers: "dict[bytes, pb.SysTabletsEntryPB]" = field(default_factory=dict)
     problems: dict[tuple[str, str, str], str] = field(default_factory=dict)
     guesses: dict[str, str] = field(default_factory=dict)
     shortfalls: list[str] = field(default_factory=list)

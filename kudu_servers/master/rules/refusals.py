@@ -1,6 +1,4 @@
 """Errors with which the master rejects a request, and their encoding in a response's `error` field. Pure."""
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from enum import IntEnum

@@ -11,8 +11,6 @@
  E5  A duplicate, which shares its machine with a better replica, is replaced like one that is marked for replacement.
      It is evicted before those, so that the replicas that are left are on as many machines as possible.
 """
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from enum import IntEnum

@@ -11,8 +11,6 @@ Reports can be late, duplicated or from stale replicas, and a faulty server may 
  P5  A tablet copy that overlaps its replica's eviction brings the very configuration that omits the replica. So does
      one that an operator makes in order to add the replica. It is tombstoned unless it is added within a grace period.
 """
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from consensus.transport.configs import PEERS_MAX

@@ -3,8 +3,6 @@
 In addition to Kudu's checks, a new or changed column must pass schema/rules.py. Kudu leaves those checks to its
 clients, and its tablet servers fail on a column that a client let through.
 """
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, Final

@@ -5,8 +5,6 @@
 `now` is in seconds since 1970, and `server_count` is the number of tablet servers that can take replicas.
 `cache_s` is the time for which clients may cache locations, and `label` the dimension label for a policy's ranges.
 """
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, replace
@@ -51,8 +49,8 @@ class Plan:
     """A table's new entry, the entries of its new tablets (without the table id), and the dropped ranges' lower bounds.
     """
 
-    table: pb.SysTablesEntryPB
-    tablets: list[pb.SysTabletsEntryPB]
+    table: "pb.SysTablesEntryPB"
+    tablets: "list[pb.SysTabletsEntryPB]"
     dropped: Collection[bytes] = ()
 
 

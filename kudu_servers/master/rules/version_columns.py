@@ -2,8 +2,6 @@
 
 The entry's `extra_config` has the column's ID, so tablets log the setting with their schema, and a rename keeps it.
 """
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from kudu_servers.master.rules.refusals import MasterRefusal

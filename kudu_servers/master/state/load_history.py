@@ -3,8 +3,6 @@
 Each master keeps its own history, in memory only. All get the heartbeats, so a new leader has the last hour too.
 May not touch: files, sockets. Runs on the event loop.
 """
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import deque

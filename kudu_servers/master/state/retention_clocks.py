@@ -3,8 +3,6 @@
 A clock starts at the time when its policy is set, and the leader stores a reading now and then. Every master continues
 the readings that it sees with its monotonic clock. It sees them late, so a clock errs only towards keeping rows.
 """
-from __future__ import annotations
-
 import asyncio
 import time
 from typing import Final

@@ -4,8 +4,6 @@
  C2  Rows of other types, and fields that this version does not know, are preserved.
 Runs on the event loop; an executor does the reading.
 """
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace

@@ -7,8 +7,6 @@
      number is rejected only while the instance with the higher one is still sending heartbeats.
 May not touch: files. Runs on the event loop.
 """
-from __future__ import annotations
-
 import asyncio
 import logging
 import re

@@ -1,6 +1,4 @@
 """/dump-entities: the catalog and the servers, with the keys and values of Kudu's response."""
-from __future__ import annotations
-
 import time
 from collections.abc import Iterable
 from functools import partial

@@ -2,8 +2,6 @@
 
 It is made from heartbeats and asks no tablet server, so it does not wait for one that hangs.
 """
-from __future__ import annotations
-
 import time
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence

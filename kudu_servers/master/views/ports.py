@@ -1,6 +1,4 @@
 """What the views read of a master, as protocols. Use them on the event loop."""
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Protocol
 

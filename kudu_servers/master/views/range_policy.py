@@ -1,6 +1,4 @@
 """A table's range policy and its next steps, for the table's page."""
-from __future__ import annotations
-
 import time
 from collections.abc import Collection
 

@@ -1,6 +1,4 @@
 """The cluster's tablet servers and masters, as rows for a master's pages."""
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from typing import Final, NamedTuple

@@ -2,8 +2,6 @@
 
 Catalog entries are replaced and never modified, so the event loop passes them to the web threads without copying.
 """
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from typing import Final, NamedTuple
 from urllib.parse import quote
@@ -28,7 +26,7 @@ class SeenTablet(NamedTuple):
     """A snapshot of a tablet's state. Outside the event loop, only immutable values of `tablet` are used."""
 
     tablet: Tablet
-    entry: pb.SysTabletsEntryPB
+    entry: "pb.SysTabletsEntryPB"
     disk_bytes: int
     row_count: int | None
     degraded_at: float

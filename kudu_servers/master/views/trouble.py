@@ -2,8 +2,6 @@
 
 A finding is a row. Its `health` is that of its subject, or WARNING for something that ksck does not count as an error.
 """
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
 from typing import Final

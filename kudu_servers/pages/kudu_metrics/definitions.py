@@ -1,6 +1,4 @@
 """The name, type, unit and level of each metric, which are those of Kudu 1.18.1, and our help text. Pure."""
-from __future__ import annotations
-
 from typing import Final, Literal, NamedTuple
 
 Level = Literal["debug", "info", "warn"]

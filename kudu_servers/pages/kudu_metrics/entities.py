@@ -1,6 +1,4 @@
 """Kudu's metric entities, and the query parameters that filter and merge them. Pure."""
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import NamedTuple

@@ -1,6 +1,4 @@
 """Kudu's JSON and Prometheus formats of its metrics. Pure."""
-from __future__ import annotations
-
 import re
 from collections import Counter
 from typing import Any, Final

@@ -3,8 +3,6 @@
 The count, the sum and the mean are exact. Every other field is a value from the right bucket, so it is off by less than
 a factor of two, unless it is below 16 microseconds or above 17 seconds.
 """
-from __future__ import annotations
-
 from bisect import bisect_left
 from itertools import accumulate
 from math import ceil

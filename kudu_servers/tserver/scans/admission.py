@@ -8,8 +8,6 @@
  A4  An attempt's scan exists only in its worker. So it holds no MemRowSet while the scanner waits for their flush,
      and a replica that closes meanwhile ends the scanner (scanners.S1).
 """
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Final

@@ -2,8 +2,6 @@
 
 Ranges end at rowset boundaries, and rows in memory are not counted. The measure is that of Kudu's rowset_info.cc.
 """
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from consensus.transport.codes import TabletError

@@ -2,8 +2,6 @@
 
 The checks are in Kudu's order (tserver/tablet_service.cc), so a request with two mistakes gets the same code.
 """
-from __future__ import annotations
-
 from typing import Any, Final, NamedTuple
 
 from google.protobuf.message import DecodeError

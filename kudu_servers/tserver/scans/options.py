@@ -1,6 +1,4 @@
 """The options of a server's scans. Pure."""
-from __future__ import annotations
-
 from dataclasses import dataclass, fields
 
 from kudu_storage.common.arguments import bounded

@@ -1,6 +1,4 @@
 """What scans need of a replicated tablet, as a protocol. Opens nothing."""
-from __future__ import annotations
-
 from typing import Protocol
 
 from kudu_servers.tablet_replica.counts import ScanCounts

@@ -3,8 +3,6 @@
 Clients send the same projection again and again, and checking it takes longer than reading a row by its key. So both
 steps cache their results. The rules are those of Kudu's common/wire_protocol.cc and common/schema.cc.
 """
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any, Final
 

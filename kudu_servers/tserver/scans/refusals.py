@@ -1,6 +1,4 @@
 """The errors with which a scan is rejected, with the codes that Kudu's clients act on. Pure."""
-from __future__ import annotations
-
 from typing import Any, Final
 
 from consensus.transport.codes import AppStatus, TabletError, TabletRefusal

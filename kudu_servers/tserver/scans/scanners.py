@@ -11,8 +11,6 @@
  S6  A scanner's memory is measured after each batch, and again while it is idle: the blocks that it reads become its
      own when the block cache evicts them.
 """
-from __future__ import annotations
-
 import asyncio
 import secrets
 from collections import deque

@@ -2,8 +2,6 @@
 
 The rules are those of Kudu's tablet_service.cc (SetupScanSpec), wire_protocol.cc and block_bloom_filter.cc.
 """
-from __future__ import annotations
-
 from bisect import bisect_left
 from itertools import product
 from math import prod

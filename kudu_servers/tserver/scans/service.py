@@ -7,8 +7,6 @@
      the most common of these natively.
  C3  While a response is being sent, a worker prepares the next one, of the same size.
 """
-from __future__ import annotations
-
 import asyncio
 import math
 import time

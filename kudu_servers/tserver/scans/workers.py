@@ -2,8 +2,6 @@
 
 A cancelled future says nothing about its thread, so the jobs of each tablet are tracked until they have ended.
 """
-from __future__ import annotations
-
 import asyncio
 import functools
 from collections.abc import Callable

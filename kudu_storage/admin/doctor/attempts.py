@@ -2,8 +2,6 @@
 
 They replace what the placement of the replicas would let the doctor predict.
 """
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from typing import Final

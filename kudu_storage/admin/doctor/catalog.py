@@ -2,8 +2,6 @@
 
 No command is printed: only the operator knows whether the tablet servers or the catalog are right.
 """
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator
 from typing import Final

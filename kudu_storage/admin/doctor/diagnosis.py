@@ -6,8 +6,6 @@
  D2  Tablets that have one cause share one finding.
  D3  A step that can lose data says so, and follows one that does not.
 """
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator
 from typing import Final

@@ -1,6 +1,4 @@
 """The doctor's findings about encryption at rest that leaves some of a cluster's data unprotected. Pure."""
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

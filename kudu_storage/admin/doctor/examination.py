@@ -1,13 +1,11 @@
 """Collects the doctor's evidence: the survey of ksck, what ksck does not ask, and the facts that a repair needs."""
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Collection
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from kudu_storage.admin.doctor.catalog import missing_tablet_count
 from kudu_storage.admin.doctor.encryption import ENCRYPTION_FLAGS
@@ -26,9 +24,7 @@ from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.servers import MASTER
 from kudu_storage.errors import ClusterError, KuduNotFound
 from kudu_storage.protos import pb
-
-if TYPE_CHECKING:
-    from kudu_storage.client.cluster.cluster import Cluster
+lazy from kudu_storage.client.cluster.cluster import Cluster
 
 _FAILED_AFTER: Final = "follower_unavailable_considered_failed_sec"
 _RAFT_INTERVAL: Final = "raft_heartbeat_interval_ms"

@@ -1,6 +1,4 @@
 """What the doctor knows about a cluster, and what it concludes. Pure."""
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -76,7 +74,7 @@ class Evidence:
     examined_at: float = 0.0
     patience_s: float = 0.0
     failed_probes: list[FailedProbe] = field(default_factory=list)
-    health: dict[str, pb.CheckHealthResponsePB] = field(default_factory=dict)
+    health: "dict[str, pb.CheckHealthResponsePB]" = field(default_factory=dict)
     unheard: dict[str, list[str]] = field(default_factory=dict)
     lagging_masters: list[str] = field(default_factory=list)
     unknown_tablets: set[str] = field(default_factory=set)
@@ -87,7 +85,7 @@ class Evidence:
     without_health_service: list[str] = field(default_factory=list)
     unchecked: dict[tuple[str, str], str] = field(default_factory=dict)
     unprobed_tables: set[str] = field(default_factory=set)
-    policies: dict[str, pb.GetPolicyStatusResponsePB] = field(default_factory=dict)
+    policies: "dict[str, pb.GetPolicyStatusResponsePB]" = field(default_factory=dict)
     access_flags: dict[str, dict[str, str]] = field(default_factory=dict)
     encryption_flags: dict[str, set[str]] = field(default_factory=dict)
 

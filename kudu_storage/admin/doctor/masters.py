@@ -1,6 +1,4 @@
 """The doctor's findings about the masters. Pure."""
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Final
 

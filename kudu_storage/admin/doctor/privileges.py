@@ -1,6 +1,4 @@
 """The doctor's findings about a policy of privileges that is not in effect everywhere. Pure."""
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator
 from typing import Final

@@ -8,12 +8,10 @@
      their kind are not tried there, so that the time does not grow with the number of tablets.
 Runs on the event loop.
 """
-from __future__ import annotations
-
 import asyncio
 from collections import Counter, defaultdict
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from kudu_storage.admin.doctor.findings import FAILED_PROBES_MAX, Evidence, FailedProbe, Probe
 from kudu_storage.admin.health import SurveyedTable, TabletReport
@@ -25,9 +23,7 @@ from kudu_storage.client.cluster.retry_policy import INVALID_AUTHORIZATION_TOKEN
 from kudu_storage.errors import ClusterError, RpcError
 from kudu_storage.protos import enum_name, pb
 from kudu_storage.rpc.proxy import CallOptions
-
-if TYPE_CHECKING:
-    from kudu_storage.client.cluster.cluster import Cluster
+lazy from kudu_storage.client.cluster.cluster import Cluster
 
 RETRY_S: Final = 0.5
 _AT_ONCE: Final = FAILED_PROBES_MAX     # for each server; a waiting scan takes one of Kudu's 20 service threads

@@ -1,7 +1,5 @@
 """The doctor's findings about replicas that run but are of no use: they fail a probe, are cut off, or share a
 machine or a location. Pure."""
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final

@@ -1,6 +1,4 @@
 """What the doctor says about the servers' scrubs. Pure."""
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

@@ -1,6 +1,4 @@
 """The doctor's findings about servers that respond: their disks, certificates and states. Pure."""
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator
 from typing import Final

@@ -3,19 +3,15 @@
 A survey asks the master before the tablet servers. So a tablet that is being created or dropped looks broken, and on a
 cluster with frequent DDL some tablet always does.
 """
-from __future__ import annotations
-
 import asyncio
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from kudu_storage.admin.doctor.probes import RETRY_S
 from kudu_storage.admin.health import Report, Survey, TabletHealth, judge
 from kudu_storage.admin.survey import SurveySettings, survey
 from kudu_storage.client.cluster.deadlines import Deadline
-
-if TYPE_CHECKING:
-    from kudu_storage.client.cluster.cluster import Cluster
+lazy from kudu_storage.client.cluster.cluster import Cluster
 
 _SETTLING_S: Final = 3.0
 

@@ -3,8 +3,6 @@
 Each unhealthy tablet is filed under its causes. A cause is a function that words a finding, and the servers that it
 concerns; all tablets with the same cause get one finding (diagnosis.D2).
 """
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
 from enum import Enum, auto

@@ -1,6 +1,4 @@
 """Says why a user has or lacks a privilege. Pure."""
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import reduce
 from itertools import islice

@@ -1,6 +1,4 @@
 """Finds which of many lists of names and patterns match a name, without trying each. Pure."""
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Hashable, Iterable, Iterator
 from typing import Final

@@ -10,19 +10,15 @@ P4  A master decides on its event loop, for each table of a list. So no decision
 P5  The user did not choose the temporary name of a table that is being restored, and it may match a grant for other
     tables. So a grant counts only if it also covers the final name, except for the owner, who has the backup anyway.
 """
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from enum import StrEnum, auto
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from kudu_storage.admin.internal_tables import name_after_restore
 from kudu_storage.admin.privileges.patterns import WILDCARD, BitSets, Patterns
-
-if TYPE_CHECKING:
-    from kudu_storage.protos import pb
+lazy from kudu_storage.protos import pb
 
 
 class Action(StrEnum):
@@ -45,7 +41,7 @@ class Resource(NamedTuple):
 
     name: str
     owner: str | None = None
-    columns: Sequence[pb.ColumnSchemaPB] = ()
+    columns: "Sequence[pb.ColumnSchemaPB]" = ()
 
 
 @dataclass(frozen=True, slots=True)

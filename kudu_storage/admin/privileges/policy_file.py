@@ -3,8 +3,6 @@
 F1  An unknown key, action or group is an error, so a misspelling never changes what is granted.
 F2  No optional key restricts a grant. So a file that is cut off at any byte grants no more than the whole file does.
 """
-from __future__ import annotations
-
 import codecs
 import json
 import tomllib

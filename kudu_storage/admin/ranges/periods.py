@@ -1,6 +1,4 @@
 """Divides time into numbered periods of one calendar unit. Pure. Times are seconds since 1970."""
-from __future__ import annotations
-
 from dataclasses import dataclass
 from datetime import date, datetime, time, timedelta, tzinfo
 from typing import Final

@@ -6,8 +6,6 @@
  N3  Ranges are added for each of the clocks, since any one may be the right one.
 Times are seconds since 1970. Ranges are pairs of encoded range keys, of which an empty one is unbounded.
 """
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator
 from datetime import date
 from typing import Final

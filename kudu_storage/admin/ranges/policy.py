@@ -1,6 +1,4 @@
 """A range policy, and the extra configuration properties that state it. Pure, except that it loads time zones."""
-from __future__ import annotations
-
 import re
 import zoneinfo
 from collections.abc import Mapping

@@ -1,6 +1,4 @@
 """The planners' view of a tablet, and Kudu's placement policy for locations. Pure."""
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping
 from typing import NamedTuple

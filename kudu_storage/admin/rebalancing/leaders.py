@@ -4,8 +4,6 @@ Leadership can only go to a server that has a replica. So the busiest server may
 average one, which hands another to an idle one. The planner searches for such chains. Each chain makes the leaders of a
 table or of the cluster more even, and those of no table less even, so rebalancing cannot oscillate.
 """
-from __future__ import annotations
-
 from collections import Counter, defaultdict, deque
 from collections.abc import Callable, Iterable
 from typing import NamedTuple

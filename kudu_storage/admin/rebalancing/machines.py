@@ -3,8 +3,6 @@
 A server names its machine with --machine_name. One without a name has a machine to itself, wherever it runs. As in
 host names, letter case does not count.
 """
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterable, Mapping
 from typing import Final

@@ -14,8 +14,6 @@ this order of priority:
      only once.
  B3  The replicas that a server gets fit into its room together, whether or not those that it loses have left.
 """
-from __future__ import annotations
-
 import math
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence

@@ -1,6 +1,4 @@
 """Decides which of a plan's moves may run at the same time. Pure."""
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable
 from itertools import islice

@@ -7,8 +7,6 @@
  S3  The larger replica moves first, to a server that has room for it without counting on any deletion. The smaller
      one then takes a part of the space that this has freed, so a nearly full server can be relieved too.
 """
-from __future__ import annotations
-
 import math
 from bisect import bisect_left
 from collections import Counter, defaultdict

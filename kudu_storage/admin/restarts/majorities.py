@@ -7,8 +7,6 @@
  M3  A tablet that has a leader can have rows, even if the master has not listed it as started. It is new, so its
      running voters count without a probe. One that has started after the survey is judged by its voters' servers.
 """
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator, Set
 from functools import partial

@@ -1,6 +1,4 @@
 """Finds the servers that an operator has named."""
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import Iterable

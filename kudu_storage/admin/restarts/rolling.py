@@ -6,13 +6,11 @@
      concurrent runs cannot stop two replicas of one tablet.
  S3  However a run ends, it takes back the maintenance mode and the quiescing that it began, or says that it could not.
 """
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from kudu_storage.admin.advice import listed
 from kudu_storage.admin.doctor.examination import examine_for_restart
@@ -29,10 +27,8 @@ from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.common.report_text import counted
 from kudu_storage.errors import ClusterError
 from kudu_storage.protos import pb
-
-if TYPE_CHECKING:
-    from kudu_storage.admin.undo import UndoLog
-    from kudu_storage.client.cluster.cluster import Cluster
+lazy from kudu_storage.admin.undo import UndoLog
+lazy from kudu_storage.client.cluster.cluster import Cluster
 
 _POLL_S: Final = 0.2
 _REPORT_EVERY_S: Final = 10.0

@@ -6,8 +6,6 @@ C2  A claim has copies of those records, and also covers the packs whose names b
 C3  `expire` removes the claim of a process that has ended, and one that is a day old. A backup that has lost its claim
     withdraws its record and fails. So a wrong clock can cost one run, but no completed backup.
 """
-from __future__ import annotations
-
 import contextlib
 import os
 import time

@@ -1,6 +1,4 @@
 """Names, reads, writes and deletes the files of a repository, in a directory or at a URL. Does blocking I/O."""
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import os

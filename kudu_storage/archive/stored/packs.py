@@ -6,8 +6,6 @@ P2  A piece is known by the digest of its plaintext, which only the index has. P
 P3  A pack is shared only if it was just read and found intact, so one corrupt pack does not spoil later backups. At
     least half of it must be needed, which bounds the dead space.
 """
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import json

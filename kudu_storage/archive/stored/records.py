@@ -1,6 +1,4 @@
 """The record of a stored backup, which is written last, and the small records of successions and restores."""
-from __future__ import annotations
-
 import contextlib
 import grp
 import pwd

@@ -1,10 +1,8 @@
 """`kudu-storage cluster ...`: commands for an entire cluster. The work is in client/administration."""
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
@@ -18,12 +16,17 @@ from kudu_storage.cli.online.restarts import ok_to_stop, rolling_restart
 from kudu_storage.cli.online.rotate_ca import rotate_ca
 from kudu_storage.cli.table import FORMATS
 from kudu_storage.cli.units import Seconds
-
-if TYPE_CHECKING:
-    from kudu_storage.admin.checksums import ChecksumSettings, Progress, TableChecksums
-    from kudu_storage.admin.health import Report
-    from kudu_storage.client.cluster.addresses import Address
-    from kudu_storage.client.cluster.cluster import Cluster
+lazy from kudu_storage.admin.checksums import ChecksumSettings, Progress, TableChecksums, checksum_tables
+lazy from kudu_storage.admin.health import TIME_SOURCE, UNUSUAL, Report, judge
+lazy from kudu_storage.admin.patterns import name_filter
+lazy from kudu_storage.admin.survey import SurveySettings, survey
+lazy from kudu_storage.cli.json_text import json_text
+lazy from kudu_storage.cli.online.health_json import health_json
+lazy from kudu_storage.cli.online.health_text import SECTIONS, HealthText
+lazy from kudu_storage.cli.output import ByteExactOutput
+lazy from kudu_storage.cli.table import human_bytes, human_count
+lazy from kudu_storage.client.cluster.addresses import Address
+lazy from kudu_storage.client.cluster.cluster import Cluster
 
 
 @click.group("cluster", cls=OnlineGroup)
@@ -100,15 +103,6 @@ def ksck(masters: tuple[Address, ...], connection: Connection, checksum_scan: bo
     The exit code is 0 if the cluster is healthy and 1 otherwise. The tablet servers' clocks must be within 10 s of each
     other.
     """
-    from kudu_storage.admin.checksums import ChecksumSettings
-    from kudu_storage.admin.health import TIME_SOURCE, UNUSUAL
-    from kudu_storage.admin.patterns import name_filter
-    from kudu_storage.admin.survey import SurveySettings
-    from kudu_storage.cli.json_text import json_text
-    from kudu_storage.cli.online.health_json import health_json
-    from kudu_storage.cli.online.health_text import SECTIONS, HealthText
-    from kudu_storage.cli.output import ByteExactOutput
-
     categories = [name.lower() for name in flags_categories_to_check.split(",") if name]
     if strange := next((name for name in categories if name not in (TIME_SOURCE, UNUSUAL)), None):
         raise click.UsageError(f"unknown flag category: '{strange}' (expecting {TIME_SOURCE}, {UNUSUAL})")
@@ -136,10 +130,6 @@ def ksck(masters: tuple[Address, ...], connection: Connection, checksum_scan: bo
 
 async def _checked(found: Cluster, settings: Any, sums: ChecksumSettings | None,
                    progress: _ProgressLines) -> tuple[Report, TableChecksums | None]:
-    from kudu_storage.admin.checksums import checksum_tables
-    from kudu_storage.admin.health import judge
-    from kudu_storage.admin.survey import survey
-
     surveyed = await survey(found, settings)
     report = judge(surveyed, categories=settings.categories, check_consensus=settings.check_consensus)
     if sums is None or surveyed.stopped_by is not None:
@@ -160,8 +150,6 @@ class _ProgressLines:
     def __call__(self, progress: Progress, is_done: bool) -> None:
         if self._out is None:
             return
-        from kudu_storage.cli.table import human_bytes, human_count
-
         seconds, total = int(time.monotonic() - self._began), progress.replicas_total
         self._out.write(f"Checksum {'finished in' if is_done else 'running for'} {seconds}s: "
                         f"{total - progress.replicas_done}/{total} replicas remaining "

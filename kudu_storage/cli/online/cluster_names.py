@@ -6,8 +6,6 @@
 
 The file is YAML. Only maps of plain or quoted strings are supported, with one entry on each line.
 """
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping
 from pathlib import Path

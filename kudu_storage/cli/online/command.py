@@ -3,8 +3,6 @@
 An error is printed as the real tool prints it, such as `Not found: ...`. Any advice follows on a second line that
 begins with `try: `.
 """
-from __future__ import annotations
-
 import io
 import re
 import sys
@@ -15,6 +13,9 @@ from typing import Any, Final
 import click
 
 from kudu_storage.cli.flags import FlagCommand, FlagGroup
+lazy from kudu_storage import errors
+lazy from kudu_storage.cli.output import ByteExactOutput
+lazy from kudu_storage.errors import InvalidArgument, KuduStorageError
 
 # A message may quote the address of a store that was given in the place of another argument.
 _CREDENTIALS: Final = re.compile(r"\b((?:s3a?|gs|hdfs)://)[^\s/:]*:\S*@", re.IGNORECASE)
@@ -70,8 +71,6 @@ def _is_flag(name: str, known: set[str]) -> bool:
 
 @contextmanager
 def _ending_as_kudu_does() -> Iterator[None]:
-    from kudu_storage.errors import InvalidArgument, KuduStorageError
-
     try:
         yield
     except click.UsageError as error:
@@ -92,9 +91,6 @@ def _without_credentials(text: str) -> str:
 
 def print_error(error: Exception) -> None:
     """Print an error and its advice to standard error."""
-    from kudu_storage.cli.output import ByteExactOutput
-    from kudu_storage.errors import KuduStorageError
-
     out = ByteExactOutput(sys.stderr)
     out.write(f"{status_text(error)}\n")
     if isinstance(error, KuduStorageError) and error.advice:
@@ -109,8 +105,6 @@ def warn(text: str) -> None:
 
 def status_text(error: Exception) -> str:
     """Format an error as Kudu does, without advice."""
-    from kudu_storage.errors import KuduStorageError
-
     text, word = _without_credentials(str(error)), status_word(error)
     if isinstance(error, KuduStorageError) and error.advice:
         text = text.removesuffix(f"; try: {error.advice}")
@@ -119,8 +113,6 @@ def status_text(error: Exception) -> str:
 
 def status_word(error: Exception) -> str:
     """Return Kudu's status name for an error."""
-    from kudu_storage import errors
-
     if isinstance(error, errors.ClusterError):
         return error.status
     words = ((errors.InvalidArgument, "Invalid argument"), (errors.NotFound, "Not found"),

@@ -1,28 +1,26 @@
 """The connection options that all cluster commands share, and the connection that they describe."""
-from __future__ import annotations
-
 import functools
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
+lazy from concurrent.futures import Future
 
 import click
 
 from kudu_storage.cli.tls_options import take_tls, with_tls
 from kudu_storage.cli.units import Milliseconds
 from kudu_storage.common.limits import CREDENTIALS_BYTES_MAX
-
-if TYPE_CHECKING:
-    from concurrent.futures import Future
-
-    from kudu_storage.client.client import Client
-    from kudu_storage.client.cluster.addresses import Address
-    from kudu_storage.client.cluster.cluster import Cluster
-    from kudu_storage.client.cluster.deadlines import Deadline
-    from kudu_storage.client.shared_loop import SharedLoop
-    from kudu_storage.rpc.certificate_files import Tls
+lazy from kudu_storage.cli.online.cluster_names import masters_of
+lazy from kudu_storage.client.client import Client
+lazy from kudu_storage.client.cluster.access import connection_options
+lazy from kudu_storage.client.cluster.addresses import Address, parse_addresses
+lazy from kudu_storage.client.cluster.cluster import Cluster
+lazy from kudu_storage.client.cluster.deadlines import Deadline
+lazy from kudu_storage.client.shared_loop import SharedLoop
+lazy from kudu_storage.errors import InvalidArgument
+lazy from kudu_storage.rpc.certificate_files import Tls
 
 MASTER_PORT: Final = 7051
 TABLET_SERVER_PORT: Final = 7050
@@ -33,8 +31,8 @@ _ENCRYPTION: Final = ("optional", "required_remote", "required")
 class Connected(NamedTuple):
     """A cluster, and the event loop that runs its work."""
 
-    cluster: Cluster
-    loop: SharedLoop
+    cluster: "Cluster"
+    loop: "SharedLoop"
 
     def run[Result](self, work: Coroutine[Any, Any, Result]) -> Result:
         """Run the work and return its result, or raise its exception."""
@@ -56,13 +54,11 @@ class Connection:
     encryption_policy: int = 0
     jwt: str | None = None
     trusted_certificates: tuple[bytes, ...] = ()
-    tls: Tls | None = None
+    tls: "Tls | None" = None
 
     @contextmanager
     def open(self, masters: tuple[Address, ...], beside: Connected | None = None) -> Iterator[Connected]:
         """Open a cluster, connecting lazily, so servers may be down. It shares the event loop of `beside`, if given."""
-        from kudu_storage.client.shared_loop import SharedLoop
-
         loop = SharedLoop() if beside is None else beside.loop
         cluster = loop.run(self._cluster(masters))
         try:
@@ -74,9 +70,6 @@ class Connection:
                 loop.run(cluster.close())
 
     async def _cluster(self, masters: tuple[Address, ...]) -> Cluster:
-        from kudu_storage.client.cluster.access import connection_options
-        from kudu_storage.client.cluster.cluster import Cluster
-
         options = connection_options(
             require_authentication=self.require_authentication, encryption_policy=self.encryption_policy, jwt=self.jwt,
             trusted_certificates=self.trusted_certificates, sasl_protocol_name=self.sasl_protocol_name, tls=self.tls)
@@ -93,8 +86,6 @@ class Connection:
 
     def client(self, masters: tuple[Address, ...]) -> Client:
         """Connect a synchronous client, for commands that build on the client's public API."""
-        from kudu_storage.client.client import Client
-
         timeout_ms = round(self.timeout_s * 1000)
         return Client([str(master) for master in masters], timeout_ms, timeout_ms, self.sasl_protocol_name,
                       self.require_authentication, self.encryption_policy, self.jwt, self.trusted_certificates,
@@ -102,8 +93,6 @@ class Connection:
 
     def deadline(self) -> Deadline:
         """Return the deadline for one operation on an open cluster."""
-        from kudu_storage.client.cluster.deadlines import Deadline
-
         return Deadline(self.timeout_s)
 
 
@@ -166,10 +155,6 @@ class Masters(click.ParamType):  # type: ignore[type-arg]
     name = "masters"
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
-        from kudu_storage.cli.online.cluster_names import masters_of
-        from kudu_storage.client.cluster.addresses import parse_addresses
-        from kudu_storage.errors import InvalidArgument
-
         if not isinstance(value, str):
             return value
         given = [part.strip() for part in masters_of(value).split(",")]
@@ -188,9 +173,6 @@ class _Server(click.ParamType):  # type: ignore[type-arg]
         self._default_port = default_port
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
-        from kudu_storage.client.cluster.addresses import parse_addresses
-        from kudu_storage.errors import InvalidArgument
-
         if not isinstance(value, str):
             return value
         found = parse_addresses(value, self._default_port)

@@ -1,10 +1,9 @@
 """`kudu-storage cluster doctor`: prints the findings of admin/doctor, with commands to paste."""
-from __future__ import annotations
-
 import shlex
 import sys
 from collections.abc import Iterator, Sequence
-from typing import TYPE_CHECKING, Final
+from typing import Final
+lazy import textwrap
 
 import click
 
@@ -12,11 +11,13 @@ from kudu_storage.cli.online.command import OnlineCommand
 from kudu_storage.cli.online.connection import Connection, with_connection, with_masters
 from kudu_storage.cli.output import ByteExactOutput
 from kudu_storage.cli.tls_options import TLS_OPTIONS
-
-if TYPE_CHECKING:
-    from kudu_storage.admin.advice import Command, Step
-    from kudu_storage.admin.doctor.findings import Finding
-    from kudu_storage.client.cluster.addresses import Address
+lazy from kudu_storage.admin.advice import Command, Step, listed
+lazy from kudu_storage.admin.doctor.diagnosis import diagnose
+lazy from kudu_storage.admin.doctor.examination import examine
+lazy from kudu_storage.admin.doctor.findings import Finding, tables_named
+lazy from kudu_storage.admin.doctor.scrubs import scrub_summary
+lazy from kudu_storage.client.cluster.addresses import Address
+lazy from kudu_storage.common.report_text import counted
 
 # The options without which a printed command could not connect to a secured cluster.
 _SECURITY_OPTIONS: Final = ("sasl_protocol_name", "require_authentication", "encryption_policy", "jwt_file",
@@ -40,10 +41,6 @@ def doctor(masters: tuple[Address, ...], connection: Connection, check_locations
     10 s, or four Raft heartbeats if that is longer. A Kudu master that is cut off may be noticed only after 30 s. The
     printed commands are quoted for a POSIX shell; names with control characters need bash or zsh.
     """
-    from kudu_storage.admin.doctor.diagnosis import diagnose
-    from kudu_storage.admin.doctor.examination import examine
-    from kudu_storage.admin.doctor.scrubs import scrub_summary
-
     evidence = connection.run(masters, lambda cluster: examine(cluster, connection.timeout_s,
                                                                start_wait_s=connection.timeout_s))
     findings = diagnose(evidence, check_locations=check_locations)
@@ -63,10 +60,6 @@ def security_flags(context: click.Context) -> Iterator[str]:
 
 def findings_text(findings: Sequence[Finding], connection_flags: Sequence[str] = ()) -> str:
     """Format the findings. Each command is one line, and no other line is indented as far."""
-    from kudu_storage.admin.advice import listed
-    from kudu_storage.admin.doctor.findings import tables_named
-    from kudu_storage.common.report_text import counted
-
     lines = []
     for finding in findings:
         lines += _wrapped(finding.cause, "Warning: " if finding.is_warning else "Error: ")
@@ -97,8 +90,6 @@ def escaped(text: str) -> str:
 
 
 def _wrapped(text: str, prefix: str) -> list[str]:
-    import textwrap
-
     return textwrap.wrap(escaped(text), _WIDTH, initial_indent=prefix, break_long_words=False, break_on_hyphens=False,
                          subsequent_indent="    " if "-" in prefix else "  ")
 

@@ -1,22 +1,19 @@
 """How a command that changes a cluster in several steps ends when it fails or is interrupted."""
-from __future__ import annotations
-
 import signal
 import sys
 import threading
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import click
 
 from kudu_storage.cli.online.command import print_error
 from kudu_storage.cli.online.doctor import security_flags, step_lines
-
-if TYPE_CHECKING:
-    from kudu_storage.admin.undo import UndoLog
-    from kudu_storage.client.cluster.addresses import Address
+lazy from kudu_storage.admin.undo import UndoLog
+lazy from kudu_storage.client.cluster.addresses import Address
+lazy from kudu_storage.errors import KuduStorageError
 
 # A terminal that closes sends SIGHUP twice, and `timeout` does so with SIGTERM. That must not end the undoing.
 _SAME_SIGNAL_S: Final = 2.0
@@ -33,9 +30,6 @@ def reporting_changes(masters: tuple[Address, ...], after_interrupt: str = "", *
         after_interrupt: Advice to print after an interrupt.
         dies_of_signal: Whether those two signals then end the process, as they do without a handler.
     """
-    from kudu_storage.admin.undo import UndoLog
-    from kudu_storage.errors import KuduStorageError
-
     undo_log = UndoLog(masters)
     with _interrupted_by_signals(dies_of_signal):
         try:

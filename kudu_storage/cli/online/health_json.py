@@ -1,6 +1,4 @@
 """Formats a cluster's health as the JSON of the real tool's `cluster ksck`, with the same names. Pure."""
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Any
 

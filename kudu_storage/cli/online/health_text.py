@@ -1,6 +1,4 @@
 """Formats a cluster's health as the text sections of the real tool's `cluster ksck`. Pure."""
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from itertools import count
 from typing import Final

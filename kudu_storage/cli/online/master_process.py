@@ -1,6 +1,4 @@
 """The process in which `master add` runs the new master. It never outlives the command."""
-from __future__ import annotations
-
 import ctypes
 import signal
 import subprocess

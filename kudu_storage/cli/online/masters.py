@@ -1,8 +1,5 @@
 """`master add`, `remove` and `authz_cache`: the commands that concern all masters of a cluster."""
-from __future__ import annotations
-
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import click
 
@@ -17,10 +14,16 @@ from kudu_storage.cli.online.connection import (
 )
 from kudu_storage.cli.online.failure_report import reporting_changes
 from kudu_storage.cli.units import Seconds
-
-if TYPE_CHECKING:
-    from kudu_storage.client.cluster.addresses import Address
-    from kudu_storage.client.cluster.cluster import Cluster
+lazy from kudu_storage.admin.advice import Command, Step
+lazy from kudu_storage.admin.master_group import MasterGroup
+lazy from kudu_storage.admin.server_states import all_masters
+lazy from kudu_storage.admin.single_server import SingleServer
+lazy from kudu_storage.cli.online.master_process import MasterProcess
+lazy from kudu_storage.client.cluster import statuses
+lazy from kudu_storage.client.cluster.addresses import Address
+lazy from kudu_storage.client.cluster.cluster import Cluster
+lazy from kudu_storage.client.cluster.servers import MASTER
+lazy from kudu_storage.errors import ClusterError
 
 
 @click.command("add", cls=OnlineCommand, context_settings={"ignore_unknown_options": True})
@@ -36,10 +39,6 @@ def add_master(arguments: tuple[str, ...], connection: Connection, wait_secs: in
     The command runs the new master until it has the catalog and is a voter, and then stops it. Each FLAG is one of
     `master run`; give those that the master will always have. The command can be interrupted and run again.
     """
-    from kudu_storage.admin.advice import Command, Step
-    from kudu_storage.admin.master_group import MasterGroup
-    from kudu_storage.cli.online.master_process import MasterProcess
-
     flags = list(arguments)
     positional = [argument for argument in flags if not argument.startswith("-")][:2]
     if len(positional) < 2:
@@ -80,8 +79,6 @@ def remove_master(masters: tuple[Address, ...], server: Address, connection: Con
 
     The leader cannot be removed, nor, unless forced, a master without which the running ones are no majority.
     """
-    from kudu_storage.admin.master_group import MasterGroup
-
     connection.run(masters,
                    lambda cluster: MasterGroup(cluster, connection.timeout_s).remove(server, master_uuid, force=force))
     click.echo(f"Successfully removed master {server} from the cluster.\n"
@@ -100,12 +97,6 @@ def authz_cache() -> None:
 @with_connection
 def refresh(masters: tuple[Address, ...], connection: Connection, force: bool) -> None:
     """Make all masters reload their --authz_policy_file now. Kudu's masters fetch Ranger's policies again."""
-    from kudu_storage.admin.server_states import all_masters
-    from kudu_storage.admin.single_server import SingleServer
-    from kudu_storage.client.cluster import statuses
-    from kudu_storage.client.cluster.servers import MASTER
-    from kudu_storage.errors import ClusterError
-
     async def run(cluster: Cluster) -> None:
         errors = []
         for master in masters if force else await all_masters(cluster, connection.timeout_s):

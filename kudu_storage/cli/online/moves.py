@@ -1,19 +1,20 @@
 """`kudu-storage cluster moves ...`. The work is in admin/moves.py."""
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
 
 import click
 
 from kudu_storage.cli.online.command import OnlineGroup
 from kudu_storage.cli.online.connection import Connection, with_connection, with_masters
 from kudu_storage.cli.table import FORMATS, table_text
-
-if TYPE_CHECKING:
-    from kudu_storage.admin.health import Report
-    from kudu_storage.admin.survey import SurveySettings
-    from kudu_storage.client.cluster.addresses import Address
-    from kudu_storage.client.cluster.cluster import Cluster
+lazy from kudu_storage.admin.disk_usage import size_of
+lazy from kudu_storage.admin.health import Report
+lazy from kudu_storage.admin.moves import cancel_moves, moves_in_flight, unreadable_tablets
+lazy from kudu_storage.admin.rebalancer import TURN_AUTOMATIC_OFF, inspect, rebalances_automatically
+lazy from kudu_storage.admin.survey import SurveySettings
+lazy from kudu_storage.cli.output import ByteExactOutput
+lazy from kudu_storage.client.cluster import statuses
+lazy from kudu_storage.client.cluster.addresses import Address
+lazy from kudu_storage.client.cluster.cluster import Cluster
+lazy from kudu_storage.common.report_text import counted
 
 
 @click.group("moves", cls=OnlineGroup)
@@ -32,11 +33,6 @@ def list_moves(masters: tuple[Address, ...], connection: Connection, form: str) 
     A move is WAITING for a target, COPYING, or EVICTING its source. A tablet that lacks a replica is REPLICATING. Only
     the first two stages can be cancelled. The exit code is 1 if an unavailable tablet's moves are not known.
     """
-    from kudu_storage.admin.disk_usage import size_of
-    from kudu_storage.admin.moves import moves_in_flight
-    from kudu_storage.admin.rebalancer import inspect
-    from kudu_storage.cli.output import ByteExactOutput
-
     report = connection.run(masters, lambda cluster: inspect(cluster, _survey_settings(connection)))
     servers = report.survey.tablet_servers
 
@@ -68,11 +64,6 @@ def cancel(masters: tuple[Address, ...], tablets: tuple[str, ...], connection: C
     move could not be cancelled. An unknown ID cancels nothing. Kudu's servers finish the tablet copy before they delete
     it. Masters that rebalance automatically begin new moves.
     """
-    from kudu_storage.admin.moves import cancel_moves, moves_in_flight
-    from kudu_storage.admin.rebalancer import TURN_AUTOMATIC_OFF, inspect, rebalances_automatically
-    from kudu_storage.client.cluster import statuses
-    from kudu_storage.common.report_text import counted
-
     if cancels_all == bool(tablets):
         raise click.UsageError("give either the IDs of tablets or --all")
     settings = _survey_settings(connection, tablets)
@@ -100,23 +91,16 @@ def cancel(masters: tuple[Address, ...], tablets: tuple[str, ...], connection: C
 
 
 def _no_move(tablet_id: str) -> Exception:
-    from kudu_storage.client.cluster import statuses
-
     return statuses.cluster_error(statuses.NOT_FOUND, f"no move of tablet {tablet_id} is in flight",
                                   advice="kudu-storage cluster moves list")
 
 
 def _survey_settings(connection: Connection, tablets: tuple[str, ...] = ()) -> SurveySettings:
-    from kudu_storage.admin.survey import SurveySettings
-
     return SurveySettings(connection.timeout_s, categories=(), quiescing=False, with_soft_deleted=True,
                           takes_tablet=lambda tablet_id: not tablets or tablet_id in tablets)
 
 
 def _require_readable(report: Report) -> None:
-    from kudu_storage.admin.moves import unreadable_tablets
-    from kudu_storage.client.cluster import statuses
-
     if tablet_ids := unreadable_tablets(report):
         raise statuses.cluster_error(
             statuses.INCOMPLETE, f"the moves of unavailable tablets are not known; there are {len(tablet_ids)}, such "

@@ -1,7 +1,5 @@
 """`kudu-storage perf ...`: commands that measure how fast a cluster writes and reads."""
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
@@ -10,12 +8,16 @@ from kudu_storage.cli.online.connection import Connection, with_connection, with
 from kudu_storage.cli.online.failure_report import reporting_changes
 from kudu_storage.cli.online.scan_options import ScanOptions, column_names, with_scan_options
 from kudu_storage.cli.units import Bytes
-
-if TYPE_CHECKING:
-    from kudu_storage.admin.load import Load, Loaded
-    from kudu_storage.cli.online.connection import Connected
-    from kudu_storage.client.cluster.addresses import Address
-    from kudu_storage.client.cluster.tables import TableInfo
+lazy from kudu_storage._native.columns.block import ColumnBlock
+lazy from kudu_storage.admin.advice import Command, Step
+lazy from kudu_storage.admin.load import Load, Loaded, make_load_table, write_load
+lazy from kudu_storage.admin.table_reader import Wanted, read, reading_of
+lazy from kudu_storage.cli.online.connection import Connected
+lazy from kudu_storage.cli.online.scan_text import print_scan
+lazy from kudu_storage.client.cluster import statuses
+lazy from kudu_storage.client.cluster.addresses import Address
+lazy from kudu_storage.client.cluster.tables import TableInfo
+lazy from kudu_storage.client.cluster.tablet_scan import YOUR_WRITES
 
 # Flags of Kudu's tool, which sends rows differently. They are accepted and ignored, so that scripts run.
 _NO_USE = ("buffer_flush_watermark_pct", "buffer_size_bytes", "buffers_num", "error_buffer_size_bytes",
@@ -38,8 +40,6 @@ def perf() -> None:
 def table_scan(masters: tuple[Address, ...], table_name: str, connection: Connection, scan: ScanOptions, columns: str,
                row_count_only: bool, report_scanner_stats: bool) -> None:
     """Scan a TABLE and print its row count and the time taken."""
-    from kudu_storage.cli.online.scan_text import print_scan
-
     chosen = () if row_count_only else column_names(columns)
     with connection.open(masters) as found:
         reading = found.run(scan.begin(found.cluster, table_name, connection, chosen))
@@ -84,9 +84,6 @@ def loadgen(masters: tuple[Address, ...], connection: Connection, table_name: st
             keep_auto_table: bool, run_scan: bool, run_cleanup: bool, use_upsert: bool, show_first_n_errors: int,
             **how: Any) -> None:
     """Write generated rows as fast as the cluster accepts them, and print the time taken."""
-    from kudu_storage.admin.advice import Command, Step
-    from kudu_storage.admin.load import make_load_table
-
     load = _load(**how)
     with reporting_changes(masters) as undo_log, connection.open(masters) as found:
         name = table_name or found.run(make_load_table(
@@ -118,8 +115,6 @@ def loadgen(masters: tuple[Address, ...], connection: Connection, table_name: st
 
 def _load(*, num_threads: int, num_rows_per_thread: int, seq_start: int, use_random: bool, use_random_pk: bool,
           use_random_non_pk: bool, string_len: int, string_fixed: str) -> Load:
-    from kudu_storage.admin.load import Load
-
     both = use_random and not (use_random_pk or use_random_non_pk)
     return Load(num_threads, None if num_rows_per_thread < 0 else num_rows_per_thread, seq_start, use_random_pk or both,
                 use_random_non_pk or both, string_len, string_fixed.encode("utf-8", "surrogateescape"))
@@ -128,9 +123,6 @@ def _load(*, num_threads: int, num_rows_per_thread: int, seq_start: int, use_ran
 def _write(found: Connected, table: TableInfo, load: Load, kind: str, connection: Connection,
            errors_max: int) -> Loaded:
     """Raises ClusterError, after the report."""
-    from kudu_storage.admin.load import write_load
-    from kudu_storage.client.cluster import statuses
-
     done = write_load(found, table, load, kind, connection.timeout_s, errors_max)
     click.echo(_report(done, kind), nl=False)
     for thread, errors in done.errors():
@@ -155,11 +147,6 @@ def _report(done: Loaded, kind: str) -> str:
 
 def _count(found: Connected, table: TableInfo, expected: int, connection: Connection) -> None:
     """Raises ClusterError: the table has another number of rows."""
-    from kudu_storage._native.columns.block import ColumnBlock
-    from kudu_storage.admin.table_reader import Wanted, read, reading_of
-    from kudu_storage.client.cluster import statuses
-    from kudu_storage.client.cluster.tablet_scan import YOUR_WRITES
-
     reading = found.run(reading_of(found.cluster, table, Wanted((), read_mode=YOUR_WRITES), connection.timeout_s))
     actual = sum(len(item) for item in read(found, reading) if isinstance(item, ColumnBlock))
     click.echo(f"\nScanner report\n  expected rows: {expected}\n  actual rows  : {actual}")

@@ -1,17 +1,16 @@
 """`kudu-storage privileges ...`: commands about the masters' policy for tables and columns."""
-from __future__ import annotations
-
 import sys
-from typing import TYPE_CHECKING
 
 import click
 
 from kudu_storage.admin.privileges.policy import Action
 from kudu_storage.cli.online.command import OnlineGroup, warn
 from kudu_storage.cli.online.connection import Connection, with_connection, with_masters
-
-if TYPE_CHECKING:
-    from kudu_storage.client.cluster.addresses import Address
+lazy from kudu_storage.admin.privileges.policy_file import read_policy
+lazy from kudu_storage.admin.single_server import PRIVILEGES, lacks_service
+lazy from kudu_storage.client.cluster.addresses import Address
+lazy from kudu_storage.errors import ClusterError, Unsupported
+lazy from kudu_storage.protos import pb
 
 
 @click.group("privileges", cls=OnlineGroup)
@@ -33,10 +32,6 @@ def check(masters: tuple[Address, ...], action: str, table_name: str, columns: t
     ACTION is select, insert, update, delete, alter, create, drop, metadata, all or delegate_admin. Only select takes
     columns. The exit code is 0 if the user has the privilege, and 1 if not or if that is unknown.
     """
-    from kudu_storage.admin.single_server import PRIVILEGES, lacks_service
-    from kudu_storage.errors import ClusterError, Unsupported
-    from kudu_storage.protos import pb
-
     request = pb.CheckPrivilegeRequestPB(user=user, action=action, table_name=table_name, columns=columns)
     try:
         response: pb.CheckPrivilegeResponsePB = connection.run(masters, lambda cluster: cluster.masters.call(
@@ -60,8 +55,6 @@ def check(masters: tuple[Address, ...], action: str, table_name: str, columns: t
 @click.argument("path", metavar="FILE")
 def validate(path: str) -> None:
     """Check that a master would accept FILE as its --authz_policy_file. This needs no cluster."""
-    from kudu_storage.admin.privileges.policy_file import read_policy
-
     policy = read_policy(path)
     count = len(policy.grants)
     click.echo(f"The policy is valid. It has {count} grant{'s' * (count != 1)} and the checksum {policy.checksum}.")

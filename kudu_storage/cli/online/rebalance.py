@@ -1,10 +1,8 @@
 """`cluster rebalance` and `tserver decommission`: the commands that move many replicas."""
-from __future__ import annotations
-
 import math
 import sys
 from contextlib import closing
-from typing import TYPE_CHECKING
+lazy import asyncio
 
 import click
 
@@ -14,12 +12,27 @@ from kudu_storage.cli.online.failure_report import reporting_changes
 from kudu_storage.cli.progress import StatusLine
 from kudu_storage.cli.table import FORMATS
 from kudu_storage.cli.units import Seconds
-
-if TYPE_CHECKING:
-    from kudu_storage.admin.health import Report
-    from kudu_storage.admin.rebalancer import RebalanceSettings
-    from kudu_storage.client.cluster.addresses import Address
-    from kudu_storage.client.cluster.cluster import Cluster
+lazy from kudu_storage.admin.decommission import Decommission
+lazy from kudu_storage.admin.health import Report, ServerHealth
+lazy from kudu_storage.admin.patterns import name_filter
+lazy from kudu_storage.admin.rebalancer import (
+    TURN_AUTOMATIC_OFF,
+    Rebalancer,
+    RebalanceSettings,
+    TargetAdvice,
+    check_servers,
+    inspect,
+    rebalances_automatically,
+    tablets_with_duplicates,
+)
+lazy from kudu_storage.admin.rebalancing.replicas import Goals
+lazy from kudu_storage.admin.survey import SurveySettings
+lazy from kudu_storage.cli.online.rebalance_sizes import size_skew, sizes_text
+lazy from kudu_storage.cli.online.rebalance_text import DistributionText
+lazy from kudu_storage.cli.output import ByteExactOutput
+lazy from kudu_storage.client.cluster import statuses
+lazy from kudu_storage.client.cluster.addresses import Address
+lazy from kudu_storage.client.cluster.cluster import Cluster
 
 _FREE_PERCENT_MIN = 10
 _SIZE_IMBALANCE_THRESHOLD = 0.1
@@ -99,16 +112,6 @@ def rebalance(masters: tuple[Address, ...], connection: Connection, report_only:
     A replica is copied before the old one is deleted, so tablets stay available. The command can be interrupted and run
     again.
     """
-    import asyncio
-
-    from kudu_storage.admin.patterns import name_filter
-    from kudu_storage.admin.rebalancer import Rebalancer, RebalanceSettings, TargetAdvice, inspect
-    from kudu_storage.admin.rebalancing.replicas import Goals
-    from kudu_storage.admin.survey import SurveySettings
-    from kudu_storage.cli.online.rebalance_sizes import size_skew, sizes_text
-    from kudu_storage.cli.online.rebalance_text import DistributionText
-    from kudu_storage.cli.output import ByteExactOutput
-
     if size_imbalance_threshold is not None and (not enable_size_rebalancing or math.isnan(size_imbalance_threshold)):
         raise click.UsageError("--size_imbalance_threshold takes a number, and needs --enable_size_rebalancing")
     if enable_size_rebalancing and size_imbalance_threshold is None:
@@ -178,8 +181,6 @@ def rebalance(masters: tuple[Address, ...], connection: Connection, report_only:
 
 
 def _warn_of_duplicates(report: Report) -> None:
-    from kudu_storage.admin.rebalancer import tablets_with_duplicates
-
     if tablet_ids := tablets_with_duplicates(report):
         click.echo(f"Warning: one machine has several replicas of {len(tablet_ids)} of the tablets, such as "
                    f"{tablet_ids[0]}. `kudu-storage cluster doctor` says how to separate them.", err=True)
@@ -194,9 +195,6 @@ def _warn_of_skew(skew: str, *, has_tried: bool, has_table_filter: bool = False)
 
 
 async def _require_manual_rebalancing(cluster: Cluster, report: Report, timeout_s: float) -> None:
-    from kudu_storage.admin.rebalancer import TURN_AUTOMATIC_OFF, rebalances_automatically
-    from kudu_storage.client.cluster import statuses
-
     if await rebalances_automatically(cluster, report, timeout_s):
         raise statuses.cluster_error(
             statuses.ILLEGAL_STATE, "the masters rebalance automatically, and could undo a swap that is half done",
@@ -205,9 +203,6 @@ async def _require_manual_rebalancing(cluster: Cluster, report: Report, timeout_
 
 def _healthy_among(report: Report, uuids: set[str]) -> set[str]:
     """Raises KuduInvalidArgument for an unknown UUID."""
-    from kudu_storage.admin.health import ServerHealth
-    from kudu_storage.client.cluster import statuses
-
     servers = report.survey.tablet_servers
     if unknown := uuids - servers.keys():
         raise statuses.cluster_error(
@@ -218,9 +213,6 @@ def _healthy_among(report: Report, uuids: set[str]) -> set[str]:
 
 def _require_maintenance_mode(report: Report, settings: RebalanceSettings) -> None:
     """Otherwise the master would put new replicas on the servers that are being drained."""
-    from kudu_storage.admin.rebalancer import check_servers
-    from kudu_storage.client.cluster import statuses
-
     check_servers(report, settings)
     if unmarked := set(settings.goals.drained) - report.survey.states.keys():
         raise statuses.cluster_error(
@@ -246,11 +238,6 @@ def decommission(masters: tuple[Address, ...], servers: tuple[str, ...], connect
     A SERVER is a UUID, an address, or a --machine_name, which stands for all servers that have it. They may be down.
     Stop them when the command has finished. If it fails or is interrupted, they serve again, and it can be repeated.
     """
-    from kudu_storage.admin.decommission import Decommission
-    from kudu_storage.admin.rebalancer import RebalanceSettings, TargetAdvice
-    from kudu_storage.admin.rebalancing.replicas import Goals
-    from kudu_storage.admin.survey import SurveySettings
-
     surveyed = SurveySettings(connection.timeout_s, fetch_info_concurrency, (), with_soft_deleted=True, with_disks=True)
     # Servers that are down or in maintenance mode at the start are left out, so these are about later changes.
     advice = TargetAdvice(

@@ -1,16 +1,12 @@
 """`kudu-storage cluster rebalance_leaders`. The work is in admin/leader_rebalancer.py."""
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
 
 import click
 
 from kudu_storage.cli.online.command import OnlineCommand
 from kudu_storage.cli.online.connection import Connection, with_connection, with_masters
-
-if TYPE_CHECKING:
-    from kudu_storage.admin.leader_rebalancer import LeaderBalance
-    from kudu_storage.client.cluster.addresses import Address
+lazy from kudu_storage.admin.leader_rebalancer import LeaderBalance, rebalance_leaders
+lazy from kudu_storage.client.cluster.addresses import Address
+lazy from kudu_storage.common.report_text import counted
 
 
 @click.command("rebalance_leaders", cls=OnlineCommand)
@@ -23,15 +19,11 @@ def rebalance_leaders_command(masters: tuple[Address, ...], connection: Connecti
     Servers that are down, quiescing or in maintenance mode get no leaders. Tablets that have no leader or are adding a
     replica are skipped.
     """
-    from kudu_storage.admin.leader_rebalancer import rebalance_leaders
-
     print_balance(connection.run(masters, lambda cluster: rebalance_leaders(
         cluster, connection.timeout_s, dry_run=dry_run)), dry_run=dry_run)
 
 
 def print_balance(balance: LeaderBalance, *, dry_run: bool = False) -> None:
-    from kudu_storage.common.report_text import counted
-
     click.echo(f"{'Would transfer' if dry_run else 'Transferred'} {counted(balance.transfer_count, 'leadership')}.")
     for address, count in sorted(balance.leader_counts.items()):
         click.echo(f"  {address} {'would lead' if dry_run else 'leads'} {counted(count, 'tablet')}.")

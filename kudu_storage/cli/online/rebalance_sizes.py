@@ -1,6 +1,4 @@
 """What `cluster rebalance` says about the sizes of the servers' replicas. Kudu's tool has no such report. Pure."""
-from __future__ import annotations
-
 from kudu_storage.admin.health import Report
 from kudu_storage.admin.rebalancer import RebalanceSettings, target_usages
 from kudu_storage.admin.rebalancing.sizes import Loads, Usage

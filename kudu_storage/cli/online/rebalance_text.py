@@ -1,6 +1,4 @@
 """The report of `cluster rebalance` on the distribution of replicas, as Kudu's tool prints it. Pure."""
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Iterator, Sequence
 

@@ -1,9 +1,7 @@
 """`kudu-storage remote_replica ...`: commands for the replicas of one running server. They need no master."""
-from __future__ import annotations
-
 import sys
 from collections.abc import Awaitable, Callable, Iterator
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import click
 
@@ -11,12 +9,17 @@ from kudu_storage.cli.online.command import OnlineGroup
 from kudu_storage.cli.online.connection import TABLET_SERVER_ADDRESS, Connection, with_connection, with_tablet_server
 from kudu_storage.cli.output import ByteExactOutput
 from kudu_storage.cli.unsafe import announce, with_dry_run
-
-if TYPE_CHECKING:
-    from kudu_storage.admin.remote_replicas import Prepared, RemoteReplicas
-    from kudu_storage.client.cluster.addresses import Address
-    from kudu_storage.client.cluster.cluster import Cluster
-    from kudu_storage.protos import pb
+lazy from kudu_storage._native.columns.kudu_text import kudu_text_pieces
+lazy from kudu_storage.admin.remote_replicas import TOMBSTONED, Prepared, RemoteReplicas, data_state_of, state_of
+lazy from kudu_storage.cli.progress import StatusLine
+lazy from kudu_storage.cli.table import human_bytes
+lazy from kudu_storage.client.cluster import statuses
+lazy from kudu_storage.client.cluster.addresses import Address
+lazy from kudu_storage.client.cluster.cluster import Cluster
+lazy from kudu_storage.protos import enum_name, pb
+lazy from kudu_storage.schema.cell_text import schema_text
+lazy from kudu_storage.schema.partition import Partition, PartitionSchema
+lazy from kudu_storage.schema.schema import Schema
 
 _PIECE_BYTES: Final = 1 << 18
 _with_tablet = click.argument("tablet_id", metavar="TABLET")
@@ -31,8 +34,6 @@ def remote_replica() -> None:
 
 
 def _ask[Result](connection: Connection, server: Address, ask: Callable[[RemoteReplicas], Awaitable[Result]]) -> Result:
-    from kudu_storage.admin.remote_replicas import RemoteReplicas
-
     async def work(cluster: Cluster) -> Result:
         return await ask(RemoteReplicas(cluster.servers, server, connection.timeout_s))
 
@@ -66,13 +67,6 @@ def list_replicas(server: Address, connection: Connection, include_schema: bool,
 
 
 def _replica_lines(entry: pb.ListTabletsResponsePB.StatusAndSchemaPB, with_schema: bool) -> Iterator[str]:
-    from kudu_storage.admin.remote_replicas import data_state_of, state_of
-    from kudu_storage.cli.table import human_bytes
-    from kudu_storage.protos import enum_name
-    from kudu_storage.schema.cell_text import schema_text
-    from kudu_storage.schema.partition import Partition, PartitionSchema
-    from kudu_storage.schema.schema import Schema
-
     status, schema = entry.tablet_status, Schema.from_pb(entry.schema)
     partitions = PartitionSchema.from_pb(entry.partition_schema, schema)
     yield f"Tablet id: {status.tablet_id}"
@@ -95,9 +89,6 @@ def _replica_lines(entry: pb.ListTabletsResponsePB.StatusAndSchemaPB, with_schem
 @with_connection
 def check(server: Address, connection: Connection) -> None:
     """Check that all replicas on a TSERVER are running. Tombstones do not count."""
-    from kudu_storage.admin.remote_replicas import TOMBSTONED, data_state_of, state_of
-    from kudu_storage.client.cluster import statuses
-
     stopped = [status for status in _ask(connection, server, lambda replicas: replicas.server.replicas())
                if state_of(status) != "RUNNING" and data_state_of(status) != TOMBSTONED]
     for status in stopped:
@@ -113,8 +104,6 @@ def check(server: Address, connection: Connection) -> None:
 @with_connection
 def dump(server: Address, tablet_id: str, connection: Connection) -> None:
     """Print the rows of the replica of a TABLET on a TSERVER, even if the tablet has lost its majority."""
-    from kudu_storage._native.columns.kudu_text import kudu_text_pieces
-
     async def print_rows(replicas: RemoteReplicas) -> None:
         async for block in replicas.rows(tablet_id):
             sys.stdout.buffer.writelines(kudu_text_pieces(block, _PIECE_BYTES))
@@ -136,8 +125,6 @@ def copy(tablet_id: str, source: Address, destination: Address, connection: Conn
 
     The copy continues if this command is interrupted. It does not change the tablet's Raft configuration.
     """
-    from kudu_storage.cli.progress import StatusLine
-
     line = StatusLine()
 
     def show(text: str) -> None:

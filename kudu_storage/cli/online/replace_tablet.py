@@ -1,17 +1,16 @@
 """`kudu-storage tablet unsafe_replace_tablet`: gives up a tablet's rows, so that the rest of its table can be used."""
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import click
 
 from kudu_storage.cli.online.command import OnlineCommand
 from kudu_storage.cli.online.connection import Connection, with_connection, with_masters
 from kudu_storage.cli.unsafe import announce, with_dry_run
-
-if TYPE_CHECKING:
-    from kudu_storage.client.cluster.addresses import Address
-    from kudu_storage.client.cluster.cluster import Cluster
+lazy from kudu_storage.admin.survey import SurveySettings, survey_tablet
+lazy from kudu_storage.client.cluster.addresses import Address
+lazy from kudu_storage.client.cluster.cluster import Cluster
+lazy from kudu_storage.errors import ClusterError, KuduNotFound
+lazy from kudu_storage.protos import pb
 
 # The tablet's servers are probably gone, and are asked only for the sake of a warning.
 _SURVEY_TIMEOUT_S_MAX: Final = 5.0
@@ -27,8 +26,6 @@ def unsafe_replace_tablet(masters: tuple[Address, ...], tablet_id: str, connecti
 
     Use it when all replicas of a tablet are lost for good. Restart Kudu's clients before they use the table again.
     """
-    from kudu_storage.protos import pb
-
     async def replace(cluster: Cluster) -> None:
         if announce(*await _losses(cluster, tablet_id, connection), dry_run=dry_run):
             response: pb.ReplaceTabletResponsePB = await cluster.masters.call(
@@ -41,9 +38,6 @@ def unsafe_replace_tablet(masters: tuple[Address, ...], tablet_id: str, connecti
 
 async def _losses(cluster: Cluster, tablet_id: str, connection: Connection) -> list[str]:
     """Say what replacing the tablet loses. Raises ClusterError if there is no leader master or no such tablet."""
-    from kudu_storage.admin.survey import SurveySettings, survey_tablet
-    from kudu_storage.errors import ClusterError, KuduNotFound
-
     await cluster.masters.leader(connection.deadline())
     sentences = [f"Replacing tablet {tablet_id} with an empty one. All its rows are lost for good."]
     settings = SurveySettings(min(connection.timeout_s, _SURVEY_TIMEOUT_S_MAX), quiescing=False)

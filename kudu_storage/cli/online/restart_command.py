@@ -1,6 +1,4 @@
 """The operator's command with which `cluster rolling_restart` restarts one server."""
-from __future__ import annotations
-
 import asyncio
 import re
 import shlex

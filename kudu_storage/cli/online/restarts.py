@@ -1,10 +1,7 @@
 """`kudu-storage cluster ok_to_stop` and `rolling_restart`. The work is in admin/restarts."""
-from __future__ import annotations
-
 import shlex
 import sys
 from collections.abc import Iterable
-from typing import TYPE_CHECKING
 
 import click
 
@@ -14,9 +11,16 @@ from kudu_storage.cli.online.doctor import escaped
 from kudu_storage.cli.online.failure_report import reporting_changes
 from kudu_storage.cli.online.rebalance_leaders import print_balance
 from kudu_storage.cli.units import Seconds
-
-if TYPE_CHECKING:
-    from kudu_storage.client.cluster.addresses import Address
+lazy from kudu_storage.admin import leader_rebalancer
+lazy from kudu_storage.admin.advice import listed
+lazy from kudu_storage.admin.doctor.examination import examine_for_restart
+lazy from kudu_storage.admin.health import require_complete
+lazy from kudu_storage.admin.restarts.majorities import Majorities
+lazy from kudu_storage.admin.restarts.names import servers_named
+lazy from kudu_storage.admin.restarts.rolling import RestartSettings, RollingRestart
+lazy from kudu_storage.cli.online.restart_command import commands_for, run_command
+lazy from kudu_storage.client.cluster.addresses import Address
+lazy from kudu_storage.common.report_text import counted
 
 _with_allow_unreplicated = click.option(
     "--allow_unreplicated", is_flag=True,
@@ -35,12 +39,6 @@ def ok_to_stop(masters: tuple[Address, ...], names: tuple[str, ...], connection:
     SERVER is a UUID or an address. A host or a machine name stands for all of its servers. The exit code is 0 if they
     can be stopped, and 1 if not or if that is unknown. This command changes nothing.
     """
-    from kudu_storage.admin.advice import listed
-    from kudu_storage.admin.doctor.examination import examine_for_restart
-    from kudu_storage.admin.health import require_complete
-    from kudu_storage.admin.restarts.majorities import Majorities
-    from kudu_storage.admin.restarts.names import servers_named
-
     with connection.open(masters) as connected:
         evidence = connected.run(examine_for_restart(connected.cluster, connection.timeout_s))
         require_complete(evidence.report)
@@ -76,11 +74,6 @@ def rolling_restart(masters: tuple[Address, ...], template: tuple[str, ...], con
     \b
     kudu-storage cluster rolling_restart m1,m2,m3 -- ssh {host} systemctl restart kudu-storage@{kind}
     """
-    from kudu_storage.admin import leader_rebalancer
-    from kudu_storage.admin.restarts.rolling import RestartSettings, RollingRestart
-    from kudu_storage.cli.online.restart_command import commands_for, run_command
-    from kudu_storage.common.report_text import counted
-
     settings = RestartSettings(connection.timeout_s, wait_secs, quiesce_secs, allow_unreplicated)
     with reporting_changes(masters, dies_of_signal=False) as undo_log, connection.open(masters) as connected:
         rolling = RollingRestart(connected.cluster, settings, undo_log, _say)

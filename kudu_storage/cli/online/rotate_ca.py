@@ -1,7 +1,4 @@
 """`kudu-storage cluster rotate_ca`. The work is in admin/ca_rotation.py."""
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
 
 import click
 
@@ -10,10 +7,9 @@ from kudu_storage.cli.online.connection import Connection, with_connection, with
 from kudu_storage.cli.online.doctor import escaped
 from kudu_storage.cli.online.failure_report import reporting_changes
 from kudu_storage.cli.units import Seconds
-
-if TYPE_CHECKING:
-    from kudu_storage.client.cluster.addresses import Address
-    from kudu_storage.client.cluster.cluster import Cluster
+lazy from kudu_storage.admin.ca_rotation import CaRotation
+lazy from kudu_storage.client.cluster.addresses import Address
+lazy from kudu_storage.client.cluster.cluster import Cluster
 
 
 @click.command("rotate_ca", cls=OnlineCommand)
@@ -29,8 +25,6 @@ def rotate_ca(masters: tuple[Address, ...], connection: Connection, finish: bool
     Servers get new certificates while they run, and trust both CAs until you run the command with --finish. Either
     step can be interrupted and run again. A CA that merely nears its expiry needs no rotation: the masters renew it.
     """
-    from kudu_storage.admin.ca_rotation import CaRotation
-
     async def run(cluster: Cluster) -> None:
         rotation = CaRotation(cluster, connection.timeout_s, wait_secs, undo_log,
                               lambda line: click.echo(escaped(line)))

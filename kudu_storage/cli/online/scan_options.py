@@ -1,19 +1,18 @@
 """The options that select which rows of a table a command reads, and how. All commands that read tables share them."""
-from __future__ import annotations
-
 import functools
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import click
 
 from kudu_storage.cli.units import Bytes
-
-if TYPE_CHECKING:
-    from kudu_storage.admin.table_reader import TableReading
-    from kudu_storage.cli.online.connection import Connection
-    from kudu_storage.client.cluster.cluster import Cluster
+lazy from kudu_storage.admin.json_predicates import read_predicates
+lazy from kudu_storage.admin.table_reader import TableReading, Wanted, reading_of
+lazy from kudu_storage.cli.online.connection import Connection
+lazy from kudu_storage.client.cluster.cluster import Cluster
+lazy from kudu_storage.client.cluster.consistency import ReadLevel
+lazy from kudu_storage.client.cluster.tablet_scan import AT_SNAPSHOT, LATEST
 
 # The values are those of kudu.ReplicaSelection.
 _SELECTIONS: Final = {"leader": 1, "closest": 2, "first": 3}
@@ -38,11 +37,6 @@ class ScanOptions:
 
         With `is_local`, a scan of the leaders settles for any replica of a tablet that has no leader.
         """
-        from kudu_storage.admin.json_predicates import read_predicates
-        from kudu_storage.admin.table_reader import Wanted, reading_of
-        from kudu_storage.client.cluster.consistency import ReadLevel
-        from kudu_storage.client.cluster.tablet_scan import AT_SNAPSHOT, LATEST
-
         table = await cluster.open_table(table_name, connection.deadline())
         return await reading_of(cluster, table, Wanted(
             columns, read_predicates(table.schema, self.predicates), self.tablets, self.batch_bytes, self.at_once,

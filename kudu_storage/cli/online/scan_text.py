@@ -1,13 +1,14 @@
 """Prints a scan's rows and statistics to standard output, as the real tool does."""
-from __future__ import annotations
-
 import sys
 import time
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-if TYPE_CHECKING:
-    from kudu_storage.admin.table_reader import TableReading, TabletRead
-    from kudu_storage.cli.online.connection import Connected
+lazy from kudu_storage._native.columns.block import ColumnBlock
+lazy from kudu_storage._native.columns.kudu_text import kudu_text_pieces
+lazy from kudu_storage.admin.table_reader import TableReading, TabletRead, read
+lazy from kudu_storage.cli.online.command import status_text
+lazy from kudu_storage.cli.online.connection import Connected
+lazy from kudu_storage.errors import KuduStorageError
 
 _PIECE_BYTES: Final = 1 << 18
 
@@ -16,12 +17,6 @@ def print_scan(found: Connected, reading: TableReading, *, show_values: bool, sh
     """Print the scan and return its row count. Raises ClusterError, after printing the count of the rows received so
     far.
     """
-    from kudu_storage._native.columns.block import ColumnBlock
-    from kudu_storage._native.columns.kudu_text import kudu_text_pieces
-    from kudu_storage.admin.table_reader import read
-    from kudu_storage.cli.online.command import status_text
-    from kudu_storage.errors import KuduStorageError
-
     sys.stdout.flush()
     rows, out = 0, sys.stdout.buffer
     began, failure = time.monotonic(), None

@@ -1,17 +1,18 @@
 """`tserver set_flag_for_all` and `master set_flag_for_all`."""
-from __future__ import annotations
-
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
+lazy import asyncio
 
 import click
 
 from kudu_storage.cli.online.command import OnlineCommand, status_text, warn
 from kudu_storage.cli.online.connection import Connection, with_connection, with_masters
-
-if TYPE_CHECKING:
-    from kudu_storage.client.cluster.addresses import Address
-    from kudu_storage.client.cluster.cluster import Cluster
+lazy from kudu_storage.admin.single_server import SingleServer
+lazy from kudu_storage.cli.online.server_text import responding
+lazy from kudu_storage.client.cluster import statuses
+lazy from kudu_storage.client.cluster.addresses import Address
+lazy from kudu_storage.client.cluster.cluster import Cluster
+lazy from kudu_storage.errors import ClusterError
 
 _SERVERS_AT_ONCE: Final = 20
 SET_FLAG_PARAMETERS: Final = (
@@ -49,8 +50,6 @@ def set_flag_of_masters(masters: tuple[Address, ...], connection: Connection, **
 
     If it fails on some masters, the others keep the new value, and the command exits with 1.
     """
-    from kudu_storage.cli.online.server_text import responding
-
     async def run(cluster: Cluster) -> None:
         listed = await cluster.masters.call("ListMasters", cluster.masters.request("ListMasters"),
                                             connection.deadline())
@@ -62,13 +61,6 @@ def set_flag_of_masters(masters: tuple[Address, ...], connection: Connection, **
 async def _set_flag(cluster: Cluster, timeout_s: float, entries: Any, kind: str, *, flag: str, value: str, force: bool,
                     run_consistency_check: bool) -> None:
     """Set the flag on the servers that a master has listed. Raises ClusterError if that fails on any."""
-    import asyncio
-
-    from kudu_storage.admin.single_server import SingleServer
-    from kudu_storage.client.cluster import statuses
-    from kudu_storage.client.cluster.addresses import Address
-    from kudu_storage.errors import ClusterError
-
     turns, errors = asyncio.Semaphore(_SERVERS_AT_ONCE), []
 
     async def set_on(address: Address) -> None:

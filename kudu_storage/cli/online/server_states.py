@@ -1,15 +1,11 @@
 """`tserver state ...` and `tserver unregister`: what the masters record about a tablet server."""
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
 
 import click
 
 from kudu_storage.cli.online.command import OnlineCommand, OnlineGroup
 from kudu_storage.cli.online.connection import Connection, with_connection, with_masters
-
-if TYPE_CHECKING:
-    from kudu_storage.client.cluster.addresses import Address
+lazy from kudu_storage.admin.server_states import set_maintenance_mode, unregister
+lazy from kudu_storage.client.cluster.addresses import Address
 
 _with_uuid = click.argument("uuid", metavar="UUID")
 
@@ -27,8 +23,6 @@ def state_group() -> None:
 def enter_maintenance(masters: tuple[Address, ...], uuid: str, connection: Connection,
                       allow_missing_tserver: bool) -> None:
     """Keep new replicas off a tablet server, and do not re-replicate its replicas while it is down."""
-    from kudu_storage.admin.server_states import set_maintenance_mode
-
     connection.run(masters, lambda cluster: set_maintenance_mode(cluster, uuid, True, connection.timeout_s,
                                                                  allow_missing=allow_missing_tserver))
 
@@ -40,8 +34,6 @@ def enter_maintenance(masters: tuple[Address, ...], uuid: str, connection: Conne
 @with_connection
 def exit_maintenance(masters: tuple[Address, ...], uuid: str, connection: Connection) -> None:
     """End a tablet server's maintenance mode. If it is down, its replicas are re-replicated."""
-    from kudu_storage.admin.server_states import set_maintenance_mode
-
     connection.run(masters, lambda cluster: set_maintenance_mode(cluster, uuid, False, connection.timeout_s))
 
 
@@ -56,7 +48,5 @@ def exit_maintenance(masters: tuple[Address, ...], uuid: str, connection: Connec
 def unregister_command(masters: tuple[Address, ...], uuid: str, connection: Connection,
                        force_unregister_live_tserver: bool, remove_tserver_state: bool) -> None:
     """Make the masters forget a tablet server that was stopped for good, so that ksck does not report it."""
-    from kudu_storage.admin.server_states import unregister
-
     connection.run(masters, lambda cluster: unregister(
         cluster, uuid, connection.timeout_s, force=force_unregister_live_tserver, remove_state=remove_tserver_state))

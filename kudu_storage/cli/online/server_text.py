@@ -1,6 +1,4 @@
 """The columns of a server's `list` and `dump_memtrackers`. Pure, except that it uses the local time zone."""
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any, Final

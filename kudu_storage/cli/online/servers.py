@@ -1,8 +1,7 @@
 """`kudu-storage tserver ...` and `master ...`: commands for single servers, and for listing them."""
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import Any
+lazy from collections.abc import Awaitable
 
 import click
 
@@ -20,13 +19,22 @@ from kudu_storage.cli.online.server_flags import SET_FLAG_PARAMETERS, set_flag_o
 from kudu_storage.cli.online.server_states import state_group, unregister_command
 from kudu_storage.cli.plugged import PluggedGroup
 from kudu_storage.cli.table import FORMATS
-
-if TYPE_CHECKING:
-    from collections.abc import Awaitable
-
-    from kudu_storage.admin.single_server import SingleServer
-    from kudu_storage.client.cluster.addresses import Address
-    from kudu_storage.client.cluster.cluster import Cluster
+lazy from kudu_storage.admin.single_server import GENERIC, SingleServer
+lazy from kudu_storage.cli.json_text import json_text
+lazy from kudu_storage.cli.online.server_text import (
+    MASTER_COLUMNS,
+    MEM_TRACKER_COLUMNS,
+    TABLET_SERVER_COLUMNS,
+    mem_tracker_rows,
+    responding,
+)
+lazy from kudu_storage.cli.output import ByteExactOutput
+lazy from kudu_storage.cli.table import table_text
+lazy from kudu_storage.client.cluster import statuses
+lazy from kudu_storage.client.cluster.addresses import Address
+lazy from kudu_storage.client.cluster.cluster import Cluster
+lazy from kudu_storage.errors import InvalidArgument
+lazy from kudu_storage.protos.text import debug_string, plain_dict
 
 
 class ServerGroup(OnlineGroup, PluggedGroup):
@@ -56,8 +64,6 @@ for added in (add_master, authz_cache, remove_master, set_flag_of_masters):
 
 
 def _ask(connection: Connection, server: Address, ask: Callable[[SingleServer], Awaitable[Any]]) -> Any:
-    from kudu_storage.admin.single_server import SingleServer
-
     async def fetch(cluster: Cluster) -> Any:
         return await ask(SingleServer(cluster.servers, server, connection.timeout_s))
 
@@ -67,9 +73,6 @@ def _ask(connection: Connection, server: Address, ask: Callable[[SingleServer], 
 # -- one server --------------------------------------------------------------------------------------------------------
 def status(server: Address, connection: Connection) -> None:
     """Print a server's UUID, addresses and version."""
-    from kudu_storage.cli.output import ByteExactOutput
-    from kudu_storage.protos.text import debug_string
-
     ByteExactOutput().write(debug_string(_ask(connection, server, lambda one: one.status())) + "\n")
 
 
@@ -80,9 +83,6 @@ def timestamp(server: Address, connection: Connection) -> None:
 
 def get_flags(server: Address, connection: Connection, all_flags: bool, flags: str, flag_tags: str, form: str) -> None:
     """Print a server's flags; by default, only those with non-default values."""
-    from kudu_storage.cli.output import ByteExactOutput
-    from kudu_storage.cli.table import table_text
-
     names, tags = ([part for part in given.split(",") if part] for given in (flags, flag_tags))
     response = _ask(connection, server, lambda one: one.flags(all_flags=all_flags, names=names, tags=tags))
     rows = [(flag.name, flag.value, "true" if flag.is_default_value else "false", ",".join(sorted(flag.tags)))
@@ -101,13 +101,6 @@ def set_flag(server: Address, connection: Connection, flag: str, value: str, for
 
 def dump_memtrackers(server: Address, connection: Connection, memtracker_output: str, form: str) -> None:
     """Print how many bytes of memory the parts of a server use."""
-    from kudu_storage.admin.single_server import GENERIC
-    from kudu_storage.cli.json_text import json_text
-    from kudu_storage.cli.online.server_text import MEM_TRACKER_COLUMNS, mem_tracker_rows
-    from kudu_storage.cli.output import ByteExactOutput
-    from kudu_storage.cli.table import table_text
-    from kudu_storage.protos.text import plain_dict
-
     root = _ask(connection, server, lambda one: one.call(GENERIC, "DumpMemTrackers")).root_tracker
     if memtracker_output == "table":
         ByteExactOutput().write(table_text(MEM_TRACKER_COLUMNS, list(mem_tracker_rows(root)), form))
@@ -155,8 +148,6 @@ def quiesce() -> None:
 @with_connection
 def start_quiescing(server: Address, connection: Connection, error_if_not_fully_quiesced: bool) -> None:
     """Make a tablet server transfer its leaderships and reject new scans. Scans in progress finish."""
-    from kudu_storage.client.cluster import statuses
-
     state = _ask(connection, server, lambda one: one.quiescing(change_to=True))
     if error_if_not_fully_quiesced and (state.num_leaders or state.num_active_scanners):
         raise statuses.cluster_error(statuses.INCOMPLETE, f"Tablet server not fully quiesced: {state.num_leaders} "
@@ -177,9 +168,6 @@ def stop_quiescing(server: Address, connection: Connection) -> None:
 @with_connection
 def quiescing_status(server: Address, connection: Connection, form: str) -> None:
     """Print whether a tablet server is quiescing, and how many tablet leaders and active scanners it has."""
-    from kudu_storage.cli.output import ByteExactOutput
-    from kudu_storage.cli.table import table_text
-
     state = _ask(connection, server, lambda one: one.quiescing())
     # Kudu's tool pads these numbers in every format.
     row = ("true" if state.is_quiescing else "false", f"{state.num_leaders:7}", f"{state.num_active_scanners:7}")
@@ -196,8 +184,6 @@ def quiescing_status(server: Address, connection: Connection, form: str) -> None
 @with_connection
 def list_tablet_servers(masters: tuple[Address, ...], connection: Connection, columns: str, form: str) -> None:
     """List the tablet servers that are registered with the masters."""
-    from kudu_storage.cli.online.server_text import TABLET_SERVER_COLUMNS
-
     _print_list(masters, connection, "ListTabletServers", "servers", columns, TABLET_SERVER_COLUMNS, form,
                 include_states="state" in columns.lower().split(","))
 
@@ -211,19 +197,12 @@ def list_tablet_servers(masters: tuple[Address, ...], connection: Connection, co
 @with_connection
 def list_masters(masters: tuple[Address, ...], connection: Connection, columns: str, form: str) -> None:
     """List the masters of a cluster. Masters that do not respond are reported on standard error."""
-    from kudu_storage.cli.online.server_text import MASTER_COLUMNS
-
     _print_list(masters, connection, "ListMasters", "masters", columns, MASTER_COLUMNS, form)
 
 
 def _print_list(masters: tuple[Address, ...], connection: Connection, method: str, field: str, columns: str,
                 known: dict[str, Callable[[Any], str]], form: str, **wanted: Any) -> None:
     """wanted: fields of the request; field: of the response, with the servers."""
-    from kudu_storage.cli.online.server_text import responding
-    from kudu_storage.cli.output import ByteExactOutput
-    from kudu_storage.cli.table import table_text
-    from kudu_storage.errors import InvalidArgument
-
     names = [name for name in columns.split(",") if name]
 
     async def fetch(cluster: Cluster) -> Any:

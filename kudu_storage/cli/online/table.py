@@ -1,7 +1,4 @@
 """`kudu-storage table ...`: commands that create, list, describe and delete a cluster's tables."""
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
 
 import click
 
@@ -27,10 +24,28 @@ from kudu_storage.cli.online.table_rows import export, scan
 from kudu_storage.cli.online.table_stream import changes
 from kudu_storage.cli.table import FORMATS
 from kudu_storage.cli.units import Seconds
-
-if TYPE_CHECKING:
-    from kudu_storage.client.cluster.addresses import Address
-    from kudu_storage.client.cluster.cluster import Cluster
+lazy from kudu_storage.admin.json_values import cells_of, read_array
+lazy from kudu_storage.admin.patterns import name_filter
+lazy from kudu_storage.admin.placement import tablets_of
+lazy from kudu_storage.admin.rows import find_row, tablet_of_row
+lazy from kudu_storage.admin.table_description import read_table
+lazy from kudu_storage.admin.table_list import list_tables
+lazy from kudu_storage.cli.json_text import json_text
+lazy from kudu_storage.cli.online.table_text import (
+    avro_schema,
+    description,
+    entry_json,
+    entry_lines,
+    listed_rows,
+    statistics_text,
+)
+lazy from kudu_storage.cli.output import ByteExactOutput
+lazy from kudu_storage.cli.table import table_text
+lazy from kudu_storage.client.cluster.addresses import Address
+lazy from kudu_storage.client.cluster.cluster import Cluster
+lazy from kudu_storage.errors import InvalidArgument
+lazy from kudu_storage.protos import enum_name, pb
+lazy from kudu_storage.schema.cell_text import row_text
 
 with_table_name = click.argument("table_name", metavar="TABLE")
 _with_list_format = click.option(
@@ -75,13 +90,6 @@ def list_(masters: tuple[Address, ...], connection: Connection, tables: str, sof
           show_table_info: bool, list_tablets: bool, show_tablet_partition_info: bool, show_hash_partition_info: bool,
           list_format: str, columns: str, form: str) -> None:
     """List the tables of a cluster."""
-    from kudu_storage.admin.patterns import name_filter
-    from kudu_storage.admin.table_list import list_tables
-    from kudu_storage.cli.json_text import json_text
-    from kudu_storage.cli.online.table_text import entry_json, entry_lines, listed_rows
-    from kudu_storage.cli.output import ByteExactOutput
-    from kudu_storage.cli.table import table_text
-
     if show_tablet_partition_info and not list_tablets:
         raise click.UsageError("--show_tablet_partition_info is meaningless when --list_tablets=false")
     if show_hash_partition_info and not show_tablet_partition_info:
@@ -108,10 +116,6 @@ def list_(masters: tuple[Address, ...], connection: Connection, tables: str, sof
 @with_connection
 def list_in_flight(masters: tuple[Address, ...], connection: Connection, list_format: str) -> None:
     """List the tables that have tablets which are still being created."""
-    from kudu_storage.cli.json_text import json_text
-    from kudu_storage.cli.output import ByteExactOutput
-    from kudu_storage.protos import enum_name, pb
-
     response: pb.ListInFlightTablesResponsePB = connection.run(masters, lambda cluster: cluster.masters.call(
         "ListInFlightTables", pb.ListInFlightTablesRequestPB(), connection.deadline()))
     shown = [{"name": one.name, "num_tablets": one.num_tablets, "num_tablets_in_flight": one.num_tablets_in_flight,
@@ -134,11 +138,6 @@ def list_in_flight(masters: tuple[Address, ...], connection: Connection, list_fo
 def describe(masters: tuple[Address, ...], table_name: str, connection: Connection, show_attributes: bool,
              show_column_comment: bool, show_column_id: bool, show_avro_format_schema: bool) -> None:
     """Print a TABLE's columns, partitions, owner, replication factor and comment."""
-    from kudu_storage.admin.placement import tablets_of
-    from kudu_storage.cli.json_text import json_text
-    from kudu_storage.cli.online.table_text import avro_schema, description
-    from kudu_storage.cli.output import ByteExactOutput
-
     async def fetch(cluster: Cluster) -> str:
         deadline = connection.deadline()
         found = await cluster.open_table(table_name, deadline)
@@ -174,8 +173,6 @@ def create(masters: tuple[Address, ...], description: str, connection: Connectio
       "num_replicas": 3, "comment": "...", "owner": "...",
       "extra_configs": {"configs": {"kudu.table.history_max_age_sec": "3600"}}}'
     """
-    from kudu_storage.admin.table_description import read_table
-
     wanted = read_table(description)
     connection.run(masters, lambda cluster: cluster.catalog.create(
         wanted.name, wanted.schema, wanted.partitions, connection.deadline(), num_replicas=wanted.num_replicas,
@@ -205,9 +202,6 @@ def delete(masters: tuple[Address, ...], table_name: str, connection: Connection
 @with_connection
 def statistics(masters: tuple[Address, ...], table_name: str, connection: Connection) -> None:
     """Print a TABLE's on-disk size, live row count and limits."""
-    from kudu_storage.cli.online.table_text import statistics_text
-    from kudu_storage.cli.output import ByteExactOutput
-
     async def fetch(cluster: Cluster) -> str:
         deadline = connection.deadline()
         found = await cluster.open_table(table_name, deadline)
@@ -225,12 +219,6 @@ def statistics(masters: tuple[Address, ...], table_name: str, connection: Connec
 def locate_row(masters: tuple[Address, ...], table_name: str, primary_key: str, connection: Connection,
                check_row_existence: bool) -> None:
     """Print the ID of the tablet that a row belongs to. KEY is a JSON array, such as '[1, "foo"]'."""
-    from kudu_storage.admin.json_values import cells_of, read_array
-    from kudu_storage.admin.rows import find_row, tablet_of_row
-    from kudu_storage.cli.output import ByteExactOutput
-    from kudu_storage.errors import InvalidArgument
-    from kudu_storage.schema.cell_text import row_text
-
     out = ByteExactOutput()
 
     async def locate(cluster: Cluster) -> None:

@@ -1,10 +1,8 @@
 """`kudu-storage table backup` and `table restore`."""
-from __future__ import annotations
-
 import functools
 from collections.abc import Callable
 from contextlib import closing, suppress
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 import click
 
@@ -14,12 +12,16 @@ from kudu_storage.cli.online.command import OnlineCommand
 from kudu_storage.cli.online.connection import Connection, with_connection, with_masters
 from kudu_storage.common.hybrid_time import to_micros
 from kudu_storage.errors import InvalidArgument, NotFound
-
-if TYPE_CHECKING:
-    from kudu_storage.backup.chains import StoredBackup
-    from kudu_storage.backup.encryption import Keys
-    from kudu_storage.client.cluster.addresses import Address
-    from kudu_storage.fs.object_stores.paths import Location
+lazy from kudu_storage.backup.backing_up import write_backups
+lazy from kudu_storage.backup.chains import StoredBackup, backups_of
+lazy from kudu_storage.backup.encryption import Keys
+lazy from kudu_storage.backup.layout import time_text
+lazy from kudu_storage.backup.restoring import chain_to_restore, restore_chain
+lazy from kudu_storage.backup.rows import RowCount
+lazy from kudu_storage.cli.progress import RowProgress
+lazy from kudu_storage.client.cluster.addresses import Address
+lazy from kudu_storage.fs.files.key_providers import DefaultProvider
+lazy from kudu_storage.fs.object_stores.paths import Location, root_of
 
 _MILLISECOND_DIGITS_MAX: Final = 13     # until the year 2286
 with_directory = click.argument("directory", metavar="DIR", type=click.Path(file_okay=False))
@@ -30,9 +32,6 @@ def with_backup_keys(command: Callable[..., Any]) -> Callable[..., Any]:
     """Add the options that name the key of encrypted backups; the command gets them as `keys`."""
     @functools.wraps(command)
     def run(**arguments: Any) -> Any:
-        from kudu_storage.backup.encryption import Keys
-        from kudu_storage.fs.files.key_providers import DefaultProvider
-
         provider = take_provider(arguments)
         if isinstance(provider, DefaultProvider):
             raise click.UsageError("the default key provider protects nothing; give --encryption_key_file, "
@@ -84,10 +83,6 @@ def backup(masters: tuple[Address, ...], table_name: str, directory: str, other_
     The layout is that of Kudu's backup job. DIR can hold the backups of many tables. It is a directory, or an address
     that begins with s3://, gs:// or hdfs://. With a key, the backup is encrypted, and Kudu's job cannot read it.
     """
-    from kudu_storage.backup.backing_up import write_backups
-    from kudu_storage.backup.layout import time_text
-    from kudu_storage.cli.progress import RowProgress
-
     with connection.client(masters) as client, closing(RowProgress(table_name, quiet=quiet)) as line:
         tables = [client.table(name) for name in (table_name, *other_names)]
         written = write_backups(tables, directory, keys, full=full, timeout=connection.timeout_s, progress=line,
@@ -123,11 +118,6 @@ def restore(directory: str, masters: tuple[Address, ...], table_name: str | None
     The table appears under its name only when it is complete. In --at, a date alone means the start of that day. A time
     without a zone is in UTC, and is refused if it would mean another backup as a local time.
     """
-    from kudu_storage.backup.layout import time_text
-    from kudu_storage.backup.restoring import restore_chain
-    from kudu_storage.backup.rows import RowCount
-    from kudu_storage.cli.progress import RowProgress
-
     if exact and at is None:
         raise click.UsageError("--exact needs --at")
     chain = chosen_chain(directory, table_name, at, keys)
@@ -144,9 +134,6 @@ def restore(directory: str, masters: tuple[Address, ...], table_name: str | None
 
 def chosen_chain(directory: str, table_name: str | None, at: Time | None, keys: Keys) -> list[StoredBackup]:
     """Return the chain that the arguments name."""
-    from kudu_storage.backup.restoring import chain_to_restore
-    from kudu_storage.fs.object_stores.paths import root_of
-
     root = root_of(directory)
     chain = chain_to_restore(root, table_name, None if at is None else at.ms, keys)
     if at is not None:
@@ -156,8 +143,6 @@ def chosen_chain(directory: str, table_name: str | None, at: Time | None, keys: 
 
 def _require_unambiguous(root: Location, table_name: str | None, at: Time, to_ms: int, keys: Keys) -> None:
     """Refuse a time without a time zone if it means another backup as a local time than in UTC."""
-    from kudu_storage.backup.chains import backups_of
-
     with suppress(NotFound):
         if at.local_ms == at.ms or max(backups_of(root, table_name, at.local_ms, keys)) == to_ms:
             return

@@ -1,9 +1,7 @@
 """`kudu-storage table backups ...`: commands that list, verify, check and expire the backups in a directory."""
-from __future__ import annotations
-
 import sys
 import time
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import click
 
@@ -13,11 +11,16 @@ from kudu_storage.cli.online.table_backup import with_backup_keys, with_director
 from kudu_storage.cli.table import FORMATS, table_text
 from kudu_storage.cli.units import Age
 from kudu_storage.errors import DiskError, KuduStorageError, NotFound
-
-if TYPE_CHECKING:
-    from kudu_storage.backup.encryption import Keys
-    from kudu_storage.backup.inventory import Entry
-    from kudu_storage.client.cluster.addresses import Address
+lazy from kudu_storage.admin.internal_tables import is_internal
+lazy from kudu_storage.backup.checking import Check, Hidden, hidden_tables
+lazy from kudu_storage.backup.encryption import Keys
+lazy from kudu_storage.backup.expiry import Retention, expire_backups, expired_backups
+lazy from kudu_storage.backup.inventory import Entry, State, examine, matching, tables_in
+lazy from kudu_storage.backup.layout import time_text
+lazy from kudu_storage.client.cluster import statuses
+lazy from kudu_storage.client.cluster.addresses import Address
+lazy from kudu_storage.common.times import duration_text
+lazy from kudu_storage.fs.object_stores.paths import root_of
 
 _EXIT_EXPIRING: Final = 4       # 2 and 3 mean wrong usage and an unreachable server in other commands
 
@@ -49,10 +52,6 @@ def backups() -> None:
 @with_backup_keys
 def list_(directory: str, patterns: str, form: str, keys: Keys) -> None:
     """List the backups in DIR. This checks the names and sizes of their files, but reads no rows."""
-    from kudu_storage.backup.inventory import examine, tables_in
-    from kudu_storage.backup.layout import time_text
-    from kudu_storage.fs.object_stores.paths import root_of
-
     root, rows, has_failed = root_of(directory), [], False
     for table_id, name in tables_in(root, patterns, keys).items():
         try:
@@ -81,9 +80,6 @@ def verify(directory: str, patterns: str, keys: Keys) -> None:
     ok, corrupt or unfinished, needs a key that was not given, or has a broken chain. A renamed table goes by its last
     name.
     """
-    from kudu_storage.backup.inventory import State, examine, tables_in
-    from kudu_storage.fs.object_stores.paths import root_of
-
     root, has_failed = root_of(directory), False
     for table_id, name in tables_in(root, patterns, keys).items():
         states = set()
@@ -124,10 +120,6 @@ def expire(directory: str, patterns: str, keep_full: int | None, within_s: float
     table's directory lies beside it; the exit code is then 1. Only the key of the kept backups is needed. If a backup
     is a symbolic link, only the link is deleted.
     """
-    from kudu_storage.backup.expiry import Retention, expire_backups, expired_backups
-    from kudu_storage.backup.inventory import tables_in
-    from kudu_storage.fs.object_stores.paths import root_of
-
     if keep_full is None and within_s is None:
         raise click.UsageError("say what to keep, with --keep_full, --keep_within or both")
     retention = Retention(keep_full or 1, None if within_s is None else round((time.time() - within_s) * 1000))
@@ -165,14 +157,6 @@ def check(masters: tuple[Address, ...], directory: str, patterns: str, margin_s:
     the backups' key and the privilege select, and cannot tell what Ranger hides. It skips kudu_storage_copies and
     incomplete restores.
     """
-    from kudu_storage.admin.internal_tables import is_internal
-    from kudu_storage.backup.checking import Check, Hidden, hidden_tables
-    from kudu_storage.backup.inventory import matching
-    from kudu_storage.backup.layout import time_text
-    from kudu_storage.client.cluster import statuses
-    from kudu_storage.common.times import duration_text
-    from kudu_storage.fs.object_stores.paths import root_of
-
     checking, is_expiring = Check(root_of(directory), keys, margin_s, max_age_s, connection.timeout_s), False
     with connection.client(masters) as client:
         hidden = client.run(hidden_tables(client.cluster, patterns, connection.timeout_s))
@@ -199,6 +183,4 @@ def check(masters: tuple[Address, ...], directory: str, patterns: str, margin_s:
 
 
 def _label(table_name: str, entry: Entry) -> str:
-    from kudu_storage.backup.layout import time_text
-
     return f"{table_name} {time_text(entry.to_ms)}"

@@ -1,19 +1,18 @@
 """`kudu-storage table rename_table`, `add_column` and the other commands that alter a table."""
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
+lazy from collections.abc import Callable
 
 import click
 
 from kudu_storage.cli.online.command import OnlineCommand
 from kudu_storage.cli.online.connection import Connection, with_connection, with_masters
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from kudu_storage.client.alterer import TableChanges
-    from kudu_storage.client.cluster.addresses import Address
-    from kudu_storage.client.cluster.tables import TableInfo
+lazy from kudu_storage.admin.alterations import change_table, default_of, range_bound
+lazy from kudu_storage.admin.column_types import set_type
+lazy from kudu_storage.admin.table_description import COMPRESSIONS, ENCODINGS, hash_levels
+lazy from kudu_storage.client.alterer import TableChanges
+lazy from kudu_storage.client.cluster.addresses import Address
+lazy from kudu_storage.client.cluster.tables import TableInfo
+lazy from kudu_storage.client.partitioning import RangePartition
 
 ENCODING: Final = click.Choice(("AUTO_ENCODING", "PLAIN_ENCODING", "PREFIX_ENCODING", "RLE", "DICT_ENCODING",
                                 "BIT_SHUFFLE"), case_sensitive=False)
@@ -29,8 +28,6 @@ _with_catalogs = click.option("--modify_external_catalogs/--nomodify_external_ca
 def change(masters: tuple[Address, ...], connection: Connection, table_name: str,
            note: Callable[[TableInfo, TableChanges], Any], *, external_catalogs: bool = True) -> None:
     """Apply the alterations that `note` records."""
-    from kudu_storage.admin.alterations import change_table
-
     connection.run(masters, lambda cluster: change_table(cluster, table_name, note, connection.deadline(),
                                                          external_catalogs=external_catalogs))
 
@@ -81,10 +78,6 @@ def add_column(masters: tuple[Address, ...], table_name: str, column_name: str, 
                encoding_type: str, compression_type: str, default_value: str, comment: str) -> None:
     """Add a nullable column. TYPE is INT64, STRING, DECIMAL(9,2), VARCHAR(20) and so on."""
     def note(_: TableInfo, changes: TableChanges) -> None:
-        from kudu_storage.admin.alterations import default_of
-        from kudu_storage.admin.column_types import set_type
-        from kudu_storage.admin.table_description import COMPRESSIONS, ENCODINGS
-
         column = changes.add_column(column_name, encoding=ENCODINGS[encoding_type],
                                     compression=COMPRESSIONS[compression_type])
         set_type(column, data_type)
@@ -136,8 +129,6 @@ def _with_bounds(command: Callable[..., Any]) -> Callable[..., Any]:
 def _range(table: TableInfo, *, table_range_lower_bound: str, table_range_upper_bound: str, lower_bound_type: str,
            upper_bound_type: str) -> tuple[dict[str, Any], dict[str, Any], str, str]:
     """Convert the options to the bounds and bound types of a range, as TableChanges takes them."""
-    from kudu_storage.admin.alterations import range_bound
-
     return (range_bound(table, table_range_lower_bound), range_bound(table, table_range_upper_bound),
             _BOUNDS[lower_bound_type], _BOUNDS[upper_bound_type])
 
@@ -157,9 +148,6 @@ def add_range_partition(masters: tuple[Address, ...], table_name: str, connectio
     The bounds are JSON arrays such as '["2026-01-01"]'; '[]' means unbounded.
     """
     def note(table: TableInfo, changes: TableChanges) -> None:
-        from kudu_storage.admin.table_description import hash_levels
-        from kudu_storage.client.partitioning import RangePartition
-
         added = RangePartition(*_range(table, **bounds))
         for level in hash_levels(hash_schema) if hash_schema else ():
             added.add_hash_partitions(level.columns, level.buckets, level.seed)

@@ -1,19 +1,18 @@
 """`kudu-storage table compare`: checks a standby, or another copy, against its source."""
-from __future__ import annotations
-
 import sys
 import time
 from contextlib import closing
-from typing import TYPE_CHECKING
 
 import click
 
 from kudu_storage.cli.online.command import OnlineCommand
 from kudu_storage.cli.online.connection import Connection, Masters, with_connection, with_masters
 from kudu_storage.cli.units import Age
-
-if TYPE_CHECKING:
-    from kudu_storage.client.cluster.addresses import Address
+lazy from kudu_storage.backup.comparing import compare_tables
+lazy from kudu_storage.backup.rows import RowCount
+lazy from kudu_storage.cli.progress import RowProgress
+lazy from kudu_storage.client.cluster.addresses import Address
+lazy from kudu_storage.common.times import duration_text
 
 
 @click.command("compare", cls=OnlineCommand)
@@ -34,11 +33,6 @@ def compare(masters: tuple[Address, ...], table_name: str, target_masters: tuple
     tables are compared as they are now. The command names the ranges that differ, but not the rows. Hash partitions,
     defaults and the tables' configuration are not compared.
     """
-    from kudu_storage.backup.comparing import compare_tables
-    from kudu_storage.backup.rows import RowCount
-    from kudu_storage.cli.progress import RowProgress
-    from kudu_storage.common.times import duration_text
-
     if latest and lag_max_s is not None:
         raise click.UsageError("--max_lag cannot be used with --latest")
     began_s = time.time()

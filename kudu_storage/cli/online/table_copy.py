@@ -1,11 +1,8 @@
 """`kudu-storage table copy`: copies the rows of one table into another."""
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack
-from typing import TYPE_CHECKING
 
 import click
 
@@ -14,14 +11,20 @@ from kudu_storage.cli.online.connection import Connection, Masters, with_connect
 from kudu_storage.cli.online.scan_options import ScanOptions, with_scan_options
 from kudu_storage.cli.online.table_backup import with_backup_keys
 from kudu_storage.cli.units import Bytes
-
-if TYPE_CHECKING:
-    from kudu_storage._native.columns.block import ColumnBlock
-    from kudu_storage.admin.table_reader import TableReading
-    from kudu_storage.backup.encryption import Keys
-    from kudu_storage.cli.online.connection import Connected
-    from kudu_storage.client.cluster.addresses import Address
-    from kudu_storage.client.cluster.tables import TableInfo
+lazy from kudu_storage._native.columns.arrow import ArrowStream
+lazy from kudu_storage._native.columns.block import ColumnBlock
+lazy from kudu_storage.admin.table_copy import CopySettings, table_for_copy, throttled
+lazy from kudu_storage.admin.table_reader import TableReading, read
+lazy from kudu_storage.backup.encryption import Keys
+lazy from kudu_storage.cli.online.connection import Connected
+lazy from kudu_storage.cli.online.table_follow import follow_table
+lazy from kudu_storage.cli.progress import RowProgress
+lazy from kudu_storage.client.arrow_writes import write_frame
+lazy from kudu_storage.client.cluster import statuses
+lazy from kudu_storage.client.cluster.addresses import Address
+lazy from kudu_storage.client.cluster.tables import TableInfo
+lazy from kudu_storage.client.cluster.tablet_scan import AT_SNAPSHOT
+lazy from kudu_storage.errors import KuduStorageError, KuduTimedOut, RowExists
 
 
 @click.command("copy", cls=OnlineCommand)
@@ -60,8 +63,6 @@ def copy(masters: tuple[Address, ...], table_name: str, dest_master_addresses: t
          strict_column_id: bool, bytes_a_second: int, read_latest: bool, follow: bool, from_backup: str | None,
          quiet: bool, keys: Keys, scan: ScanOptions, connection: Connection) -> None:
     """Copy the rows of a TABLE to another table, in the same or another cluster, creating it if necessary."""
-    from kudu_storage.admin.table_copy import CopySettings, table_for_copy
-
     buckets = [part for part in create_table_hash_bucket_nums.split(",") if part]
     if any(not part.isdecimal() for part in buckets):
         raise click.BadParameter(f"{create_table_hash_bucket_nums!r} is not a comma-separated list of integers",
@@ -72,8 +73,6 @@ def copy(masters: tuple[Address, ...], table_name: str, dest_master_addresses: t
     if keys.are_given and from_backup is None:
         raise click.UsageError("a key needs --from_backup")
     if follow:
-        from kudu_storage.cli.online.table_follow import follow_table
-
         follow_table(masters, table_name, dest_master_addresses, dst_table or table_name, settings, connection,
                      from_backup=from_backup, keys=keys, quiet=quiet)
         return
@@ -113,16 +112,6 @@ def _warn_of_existing_rows(table: TableInfo, kind: str) -> None:
 def _copy_rows(source: Connected, reading: TableReading, target: Connected, table: TableInfo, kind: str,
                connection: Connection, bytes_a_second: int, *, quiet: bool) -> None:
     """Raises ClusterError, after the count of rows that were read."""
-    from kudu_storage._native.columns.arrow import ArrowStream
-    from kudu_storage._native.columns.block import ColumnBlock
-    from kudu_storage.admin.table_copy import throttled
-    from kudu_storage.admin.table_reader import read
-    from kudu_storage.cli.progress import RowProgress
-    from kudu_storage.client.arrow_writes import write_frame
-    from kudu_storage.client.cluster import statuses
-    from kudu_storage.client.cluster.tablet_scan import AT_SNAPSHOT
-    from kudu_storage.errors import KuduStorageError, KuduTimedOut, RowExists
-
     line, rows, began = RowProgress(reading.table.name, quiet=quiet), 0, time.monotonic()
 
     def blocks() -> Iterator[ColumnBlock]:

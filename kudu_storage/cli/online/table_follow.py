@@ -1,10 +1,8 @@
 """`kudu-storage table copy --follow`: runs the copy, and shows its lag."""
-from __future__ import annotations
-
 import datetime
 import threading
 from contextlib import closing
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import click
 from click.core import ParameterSource
@@ -12,12 +10,10 @@ from click.core import ParameterSource
 from kudu_storage.backup.following import Follower
 from kudu_storage.cli.online.command import status_text
 from kudu_storage.cli.progress import StatusLine
-
-if TYPE_CHECKING:
-    from kudu_storage.admin.table_copy import CopySettings
-    from kudu_storage.backup.encryption import Keys
-    from kudu_storage.cli.online.connection import Connection
-    from kudu_storage.client.cluster.addresses import Address
+lazy from kudu_storage.admin.table_copy import CopySettings
+lazy from kudu_storage.backup.encryption import Keys
+lazy from kudu_storage.cli.online.connection import Connection
+lazy from kudu_storage.client.cluster.addresses import Address
 
 # The options of `table copy` that would make the target differ from the source, or that only one pass has a use for.
 _NOT_WITH_FOLLOW: Final = ("write_type", "strict_column_id", "bytes_a_second", "read_latest", "predicates", "tablets",

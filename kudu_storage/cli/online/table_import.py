@@ -1,22 +1,25 @@
 """`kudu-storage table import`: writes row files into a table."""
-from __future__ import annotations
-
 import sys
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import click
 
 from kudu_storage.cli.file_rows import with_read_options
 from kudu_storage.cli.online.command import OnlineCommand
 from kudu_storage.cli.online.connection import Connection, with_connection, with_masters
-
-if TYPE_CHECKING:
-    from kudu_storage.cli.online.connection import Connected
-    from kudu_storage.client.cluster.addresses import Address
-    from kudu_storage.client.cluster.tables import TableInfo
-    from kudu_storage.row_files.rows import RowsFromFile
-    from kudu_storage.table.outcomes import WriteReport
+lazy from kudu_storage.admin.soft_deletion import warn_if_soft_deleted
+lazy from kudu_storage.cli.file_rows import in_flags, read_options, show_reading
+lazy from kudu_storage.cli.online.connection import Connected
+lazy from kudu_storage.cli.progress import RowProgress
+lazy from kudu_storage.client.arrow_writes import write_frame
+lazy from kudu_storage.client.cluster.addresses import Address
+lazy from kudu_storage.client.cluster.tables import TableInfo
+lazy from kudu_storage.client.dry_run import destination_of
+lazy from kudu_storage.errors import RowExists, RowFileError
+lazy from kudu_storage.row_files.rows import RowsFromFile, open_rows
+lazy from kudu_storage.table.operations import KINDS
+lazy from kudu_storage.table.outcomes import WriteReport
 
 # Errors of rows that the cluster refused.
 _SHOWN_MAX: Final = 10
@@ -46,13 +49,6 @@ def import_(masters: tuple[Address, ...], table_name: str, file: Path, connectio
     With a non-unique primary key, rows get new auto-incrementing ids, as in `table copy`, unless they are upserted. A
     dry run checks values, range partitions and cell sizes; if it may not read a server's limit, it assumes the default.
     """
-    from kudu_storage.admin.soft_deletion import warn_if_soft_deleted
-    from kudu_storage.cli.file_rows import in_flags, read_options, show_reading
-    from kudu_storage.client.dry_run import destination_of
-    from kudu_storage.errors import RowFileError
-    from kudu_storage.row_files.rows import open_rows
-    from kudu_storage.table.operations import KINDS
-
     options = read_options(how, errors_max=errors)
     with connection.open(masters) as found:
         async def open_table() -> TableInfo:
@@ -81,9 +77,6 @@ def import_(masters: tuple[Address, ...], table_name: str, file: Path, connectio
 
 def _write(found: Connected, table: TableInfo, rows: RowsFromFile, kind: str, connection: Connection, *,
            quiet: bool) -> WriteReport:
-    from kudu_storage.cli.progress import RowProgress
-    from kudu_storage.client.arrow_writes import write_frame
-
     line = RowProgress(table.name, quiet=quiet)
 
     def show(sent: int) -> None:
@@ -100,8 +93,6 @@ def _write(found: Connected, table: TableInfo, rows: RowsFromFile, kind: str, co
 
 def _print_outcome(report: WriteReport, unreadable: list[str]) -> bool:
     """Whether all rows are written."""
-    from kudu_storage.errors import RowExists
-
     lines = [*unreadable, *map(str, report.errors)]
     if report.refused > len(report.errors):
         lines.append(f"... and {report.refused - len(report.errors)} more")

@@ -1,8 +1,7 @@
 """`kudu-storage table set_comment`, `column_set_default` and the other commands for one property of a table or column.
 """
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
+lazy from collections.abc import Callable
 
 import click
 
@@ -10,13 +9,14 @@ from kudu_storage.cli.online.command import OnlineCommand, OnlineGroup
 from kudu_storage.cli.online.connection import Connection, with_connection, with_masters
 from kudu_storage.cli.online.table_changes import COMPRESSION, ENCODING, change, with_column, with_table
 from kudu_storage.cli.table import FORMATS
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from kudu_storage.client.alterer import TableChanges
-    from kudu_storage.client.cluster.addresses import Address
-    from kudu_storage.client.cluster.tables import TableInfo
+lazy from kudu_storage.admin.alterations import default_of, set_properties
+lazy from kudu_storage.admin.table_description import COMPRESSIONS, ENCODINGS
+lazy from kudu_storage.cli.output import ByteExactOutput
+lazy from kudu_storage.cli.table import table_text
+lazy from kudu_storage.client.alterer import TableChanges
+lazy from kudu_storage.client.cluster import statuses
+lazy from kudu_storage.client.cluster.addresses import Address
+lazy from kudu_storage.client.cluster.tables import TableInfo
 
 _INT32_MAX: Final = 2**31 - 1
 _INT64_MAX: Final = 2**63 - 1
@@ -34,8 +34,6 @@ def _table_command(*parameters: Callable[..., Any], **settings: bool) -> Callabl
 
 
 def _set(masters: tuple[Address, ...], connection: Connection, table_name: str, **fields: Any) -> None:
-    from kudu_storage.admin.alterations import set_properties
-
     connection.run(masters, lambda cluster: set_properties(cluster, table_name, connection.deadline(), **fields))
 
 
@@ -81,9 +79,6 @@ def set_extra_config(masters: tuple[Address, ...], table_name: str, name: str, v
 def get_extra_configs(masters: tuple[Address, ...], table_name: str, connection: Connection, config_names: str,
                       form: str) -> None:
     """Print the configuration properties that are set for a TABLE."""
-    from kudu_storage.cli.output import ByteExactOutput
-    from kudu_storage.cli.table import table_text
-
     found = connection.run(masters, lambda cluster: cluster.open_table(table_name, connection.deadline()))
     names = set(config_names.split(",")) - {""}
     rows = [(name, value) for name, value in sorted(found.extra_configs.items()) if not names or name in names]
@@ -123,9 +118,6 @@ set_limit = OnlineGroup("set_limit", [disk_size, row_count],
 def column_set_default(masters: tuple[Address, ...], table_name: str, column_name: str, default_value: str,
                        connection: Connection) -> None:
     """Set the default of a COLUMN for future inserts. JSON is an array, such as [1] or ["text"]."""
-    from kudu_storage.admin.alterations import default_of
-    from kudu_storage.client.cluster import statuses
-
     def note(table: TableInfo, changes: TableChanges) -> None:
         position = table.schema.find(column_name)
         if position is None:
@@ -150,8 +142,6 @@ def column_set_compression(masters: tuple[Address, ...], table_name: str, column
 
     CODEC is DEFAULT_COMPRESSION, NO_COMPRESSION, SNAPPY, LZ4 or ZLIB.
     """
-    from kudu_storage.admin.table_description import COMPRESSIONS
-
     change(masters, connection, table_name,
            lambda _, changes: changes.alter_column(column_name).compression(COMPRESSIONS[codec]))
 
@@ -163,8 +153,6 @@ def column_set_encoding(masters: tuple[Address, ...], table_name: str, column_na
 
     ENCODING is AUTO_ENCODING, PLAIN_ENCODING, PREFIX_ENCODING, RLE, DICT_ENCODING or BIT_SHUFFLE.
     """
-    from kudu_storage.admin.table_description import ENCODINGS
-
     change(masters, connection, table_name,
            lambda _, changes: changes.alter_column(column_name).encoding(ENCODINGS[encoding]))
 

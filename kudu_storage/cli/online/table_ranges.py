@@ -1,16 +1,14 @@
 """`kudu-storage table apply_range_policy`: adds and drops the ranges of a table whose masters do not."""
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
 
 import click
 
 from kudu_storage.cli.online.command import OnlineCommand
 from kudu_storage.cli.online.connection import Connection, with_connection, with_masters
 from kudu_storage.cli.online.table_changes import with_table
-
-if TYPE_CHECKING:
-    from kudu_storage.client.cluster.addresses import Address
+lazy from kudu_storage.admin.policy_run import apply_policy
+lazy from kudu_storage.admin.ranges.policy import PREFIX, parse_policy
+lazy from kudu_storage.client.cluster.addresses import Address
+lazy from kudu_storage.errors import InvalidArgument
 
 
 @click.command("apply_range_policy", cls=OnlineCommand)
@@ -38,10 +36,6 @@ def apply_range_policy(masters: tuple[Address, ...], table_name: str, allow_gaps
     --ahead periods and one, they leave no such gap, and ranges are dropped that much early. An interrupted run can be
     repeated.
     """
-    from kudu_storage.admin.policy_run import apply_policy
-    from kudu_storage.admin.ranges.policy import PREFIX, parse_policy
-    from kudu_storage.errors import InvalidArgument
-
     try:
         policy = parse_policy({PREFIX + name: value for name, value in given.items() if value is not None})
     except InvalidArgument as error:

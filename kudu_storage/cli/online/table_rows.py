@@ -1,10 +1,7 @@
 """`kudu-storage table scan` and `export`: commands that read the rows of a table."""
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import click
 
@@ -13,12 +10,12 @@ from kudu_storage.cli.online.command import OnlineCommand
 from kudu_storage.cli.online.connection import Connection, with_connection, with_masters
 from kudu_storage.cli.online.scan_options import ScanOptions, column_names, with_scan_options
 from kudu_storage.cli.row_files import FORMATS, row_file, with_csv_options, with_strings_as_binary
-
-if TYPE_CHECKING:
-    from kudu_storage._native.columns.block import ColumnBlock
-    from kudu_storage.admin.table_reader import TableReading
-    from kudu_storage.client.cluster.addresses import Address
-    from kudu_storage.client.cluster.cluster import Cluster
+lazy from kudu_storage._native.columns.block import ColumnBlock
+lazy from kudu_storage.admin.table_reader import TableReading, read, rows_expected
+lazy from kudu_storage.cli.online.scan_text import print_scan
+lazy from kudu_storage.cli.progress import RowProgress
+lazy from kudu_storage.client.cluster.addresses import Address
+lazy from kudu_storage.client.cluster.cluster import Cluster
 
 
 @click.command(cls=OnlineCommand)
@@ -33,8 +30,6 @@ if TYPE_CHECKING:
 def scan(masters: tuple[Address, ...], table_name: str, connection: Connection, scan: ScanOptions, columns: str,
          row_count_only: bool, report_scanner_stats: bool) -> None:
     """Print the rows of a TABLE and their count."""
-    from kudu_storage.cli.online.scan_text import print_scan
-
     chosen = () if row_count_only else column_names(columns)
     with connection.open(masters) as found:
         reading = found.run(scan.begin(found.cluster, table_name, connection, chosen))
@@ -63,10 +58,6 @@ def export(masters: tuple[Address, ...], table_name: str, connection: Connection
 
     The output file gets its final name only when it is complete.
     """
-    from kudu_storage._native.columns.block import ColumnBlock
-    from kudu_storage.admin.table_reader import read, rows_expected
-    from kudu_storage.cli.progress import RowProgress
-
     target = row_file(out, form, "csv", csv_raw=csv_raw, csv_bom=csv_bom, strings_as_binary=strings_as_binary)
 
     async def begin(cluster: Cluster) -> tuple[TableReading, int | None]:

@@ -1,9 +1,7 @@
 """`kudu-storage table changes`: prints a table's change stream as JSON lines."""
-from __future__ import annotations
-
 import json
 import sys
-from typing import TYPE_CHECKING, BinaryIO, Final
+from typing import BinaryIO, Final
 
 import click
 
@@ -13,10 +11,10 @@ from kudu_storage.cli.online.table_backup import BackupTime, Time, chosen_chain,
 from kudu_storage.cli.row_files import with_strings_as_binary
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import CheckpointExpired, InvalidCheckpoint
-
-if TYPE_CHECKING:
-    from kudu_storage.backup.encryption import Keys
-    from kudu_storage.client.cluster.addresses import Address
+lazy from kudu_storage.backup.continuing import checkpoint_after
+lazy from kudu_storage.backup.encryption import Keys
+lazy from kudu_storage.changes.json_lines import json_lines
+lazy from kudu_storage.client.cluster.addresses import Address
 
 _CHECKPOINT_BYTES_MAX: Final = 64 * MIB     # a tablet takes some 45 bytes
 
@@ -42,9 +40,6 @@ def changes(masters: tuple[Address, ...], table_name: str, since: str | None, si
     The field "event" is schema, range_added, range_dropped, upsert, delete or checkpoint. To continue later, store
     each checkpoint after the lines before it have been applied.
     """
-    from kudu_storage.backup.continuing import checkpoint_after
-    from kudu_storage.changes.json_lines import json_lines
-
     if sum(start is not None for start in (since, since_file, from_backup)) > 1:
         raise click.UsageError("only one of --since, --since_file and --from_backup can be given")
     if at is not None and from_backup is None:

@@ -1,20 +1,16 @@
 """Formats a cluster's tables as text and JSON, as the real tool prints them. Pure."""
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.protos import enum_name
 from kudu_storage.schema.cell_text import column_text, debug_text, schema_text
 from kudu_storage.schema.partition import Partition
 from kudu_storage.schema.schema import ColumnSchema, Schema
-
-if TYPE_CHECKING:
-    from kudu_storage.admin.placement import PlacedReplica, PlacedTablet
-    from kudu_storage.admin.table_list import TableEntry
-    from kudu_storage.client.cluster.catalog import ListedTable
-    from kudu_storage.client.cluster.tables import TableInfo
+lazy from kudu_storage.admin.placement import PlacedReplica, PlacedTablet
+lazy from kudu_storage.admin.table_list import TableEntry
+lazy from kudu_storage.client.cluster.catalog import ListedTable
+lazy from kudu_storage.client.cluster.tables import TableInfo
 
 _AVRO: Final = {"INT8": "int", "INT16": "int", "INT32": "int", "INT64": "long", "STRING": "string", "VARCHAR": "string",
                 "BOOL": "bool", "FLOAT": "float", "DOUBLE": "double", "BINARY": "bytes"}

@@ -1,7 +1,7 @@
 """`kudu-storage tablet ...`: commands for the replicas of a single tablet."""
-from __future__ import annotations
 
-from typing import TYPE_CHECKING
+lazy from collections.abc import Callable, Coroutine
+lazy from typing import Any
 
 import click
 
@@ -11,14 +11,12 @@ from kudu_storage.cli.online.failure_report import reporting_changes
 from kudu_storage.cli.online.replace_tablet import unsafe_replace_tablet
 from kudu_storage.cli.table import FORMATS
 from kudu_storage.cli.units import Seconds
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Coroutine
-    from typing import Any
-
-    from kudu_storage.admin.membership import Membership
-    from kudu_storage.client.cluster.addresses import Address
-    from kudu_storage.client.cluster.cluster import Cluster
+lazy from kudu_storage.admin.membership import Membership, MemberType, NoLeader
+lazy from kudu_storage.admin.table_list import list_tables
+lazy from kudu_storage.cli.output import ByteExactOutput
+lazy from kudu_storage.cli.table import table_text
+lazy from kudu_storage.client.cluster.addresses import Address
+lazy from kudu_storage.client.cluster.cluster import Cluster
 
 _with_tablet = click.argument("tablet_id", metavar="TABLET")
 _with_server = click.argument("ts_uuid", metavar="SERVER")
@@ -50,10 +48,6 @@ def info(masters: tuple[Address, ...], tablet_ids: str, connection: Connection, 
 
     Replicas are marked L (leader), V (voter) or N (non-voter).
     """
-    from kudu_storage.admin.table_list import list_tables
-    from kudu_storage.cli.output import ByteExactOutput
-    from kudu_storage.cli.table import table_text
-
     wanted = {part.strip() for part in tablet_ids.split(",")}
     found = connection.run(masters, lambda cluster: list_tables(cluster, connection.deadline(), with_tablets=True))
     rows = [(placed.id, entry.table.name, replica.uuid, replica.address.host, str(replica.address.port), replica.letter)
@@ -74,8 +68,6 @@ def info(masters: tuple[Address, ...], tablet_ids: str, connection: Connection, 
 def leader_step_down(masters: tuple[Address, ...], tablet_id: str, connection: Connection, abrupt: bool,
                      new_leader_uuid: str, current_leader_uuid: str) -> None:
     """Make the leader of a TABLET step down and transfer leadership to another replica."""
-    from kudu_storage.admin.membership import Membership, NoLeader
-
     if abrupt and new_leader_uuid:
         raise click.UsageError("cannot specify both --new_leader_uuid and --abrupt")
 
@@ -104,8 +96,6 @@ def change_config() -> None:
 
 def _change(masters: tuple[Address, ...], connection: Connection, tablet_id: str,
             change: Callable[[Membership], Coroutine[Any, Any, None]]) -> None:
-    from kudu_storage.admin.membership import Membership
-
     with reporting_changes(masters) as undo_log:
         connection.run(masters,
                        lambda cluster: change(Membership(cluster, tablet_id, connection.timeout_s, undo_log.moving)))
@@ -121,8 +111,6 @@ def _change(masters: tuple[Address, ...], connection: Connection, tablet_id: str
 def add_replica(masters: tuple[Address, ...], tablet_id: str, ts_uuid: str, replica_type: str,
                 connection: Connection, force: bool) -> None:
     """Add a replica on a SERVER. The new replica gets its data by tablet copy."""
-    from kudu_storage.admin.membership import MemberType
-
     _change(masters, connection, tablet_id, lambda members: members.add(ts_uuid, MemberType[replica_type], force=force))
 
 
@@ -136,8 +124,6 @@ def add_replica(masters: tuple[Address, ...], tablet_id: str, ts_uuid: str, repl
 def change_replica_type(masters: tuple[Address, ...], tablet_id: str, ts_uuid: str, replica_type: str,
                         connection: Connection, force: bool) -> None:
     """Change the replica on a SERVER to a voter or a non-voter."""
-    from kudu_storage.admin.membership import MemberType
-
     _change(masters, connection, tablet_id,
             lambda members: members.change_type(ts_uuid, MemberType[replica_type], force=force))
 

@@ -1,6 +1,4 @@
 """`kudu-storage sql`: parses the options and opens the source. DuckDB is imported only when the command runs."""
-from __future__ import annotations
-
 import contextlib
 import logging
 import os
@@ -8,7 +6,7 @@ import re
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, BinaryIO, Final
+from typing import BinaryIO, Final
 
 import click
 
@@ -18,10 +16,15 @@ from kudu_storage.cli.keys import given_provider, with_keys
 from kudu_storage.cli.online.connection import Connection, Masters, with_connection
 from kudu_storage.cli.roots import with_history_age
 from kudu_storage.cli.row_files import row_file, with_csv_options
-
-if TYPE_CHECKING:
-    from kudu_storage.cli.sql.results import Output
-    from kudu_storage.query.connection import SqlConnection
+lazy from kudu_storage.cli.sql.prompt import run_prompt
+lazy from kudu_storage.cli.sql.results import Output
+lazy from kudu_storage.cli.sql.script_text import lines_of, read_lines
+lazy from kudu_storage.cli.sql.session import Session
+lazy from kudu_storage.cli.sql.statements import statements_in
+lazy from kudu_storage.cli.sql.terminal_text import escaped
+lazy from kudu_storage.directories import Directories
+lazy from kudu_storage.process.extras import import_duckdb
+lazy from kudu_storage.query.connection import SqlConnection
 
 _FORMATS: Final = ("table", "vertical", "csv", "json", "jsonl", "arrow", "parquet")
 _COMMENTED: Final = re.compile(r"--.*[\r\n]")
@@ -76,11 +79,6 @@ def sql(source: str, query: str | None, scripts: Sequence[BinaryIO], writable: b
     1 if a statement fails or has row errors, 2 for wrong arguments, and 3 if the masters cannot be reached. Row counts
     and the first ten row errors go to standard error.
     """
-    from kudu_storage.cli.sql.prompt import run_prompt
-    from kudu_storage.cli.sql.script_text import lines_of, read_lines
-    from kudu_storage.cli.sql.session import Session
-    from kudu_storage.cli.sql.statements import statements_in
-
     if len(scripts) + (query is not None) > 1:
         raise click.UsageError("specify either a QUERY or one -f FILE")
     is_prompt = query is None and not scripts and sys.stdin.isatty()
@@ -109,8 +107,6 @@ def sql(source: str, query: str | None, scripts: Sequence[BinaryIO], writable: b
 
 
 def _output(out: Path | None, form: str | None, csv_raw: bool, csv_bom: bool) -> Output:
-    from kudu_storage.cli.sql.results import Output
-
     if form is None and out is not None and out.suffix.lower() == ".json":
         form = "json"
     file = row_file(out, "jsonl" if form == "json" else form, "table", csv_raw=csv_raw, csv_bom=csv_bom)
@@ -132,12 +128,8 @@ def _connected(source: str, at: int | None, strings_as_binary: bool, writing: Ma
                allow_missing: bool, history_seconds: int | None,
                connection: Connection) -> Iterator[tuple[SqlConnection, Callable[[], Sequence[str]]]]:
     """Yield a connection, and a function that lists Kudu's tables."""
-    from kudu_storage.process.extras import import_duckdb
-
     import_duckdb()
     if paths := _directories_in(source):
-        from kudu_storage.directories import Directories
-
         with Directories(*paths, allow_missing=allow_missing, history_seconds=history_seconds) as directories, \
                 directories.duckdb(at=at, strings_as_binary=strings_as_binary) as connected:
             yield connected, directories.names
@@ -160,8 +152,6 @@ class _Warnings(logging.Handler):
         self._shown: set[str] = set()
 
     def emit(self, record: logging.LogRecord) -> None:
-        from kudu_storage.cli.sql.terminal_text import escaped
-
         if (text := record.getMessage()) not in self._shown:
             self._shown.add(text)
             click.echo(f"warning: {escaped(text)}", err=True)

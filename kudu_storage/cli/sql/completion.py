@@ -1,11 +1,10 @@
 """Completes the word before the cursor when Tab is pressed at the prompt."""
-from __future__ import annotations
-
 import contextlib
 import select
 import sys
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
+lazy import readline
 
 from kudu_storage.cli.sql.dot_commands import COMMANDS, MODES
 from kudu_storage.cli.sql.names import Names
@@ -102,8 +101,6 @@ class Completer:
 
     def _replacements(self, text: str) -> list[str]:
         """Return what may replace `text`, which is readline's word and may start before or after ours."""
-        import readline
-
         line, cursor = readline.get_line_buffer(), readline.get_endidx()
         is_pasted = bool(select.select([sys.stdin], [], [], 0)[0])      # more input is already waiting
         if is_pasted or not line[:cursor].strip():

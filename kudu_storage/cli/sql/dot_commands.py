@@ -1,6 +1,4 @@
 """The commands that are not SQL, with the names that DuckDB's shell and psql have for them. Pure."""
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from typing import Final

@@ -1,6 +1,4 @@
 """Finds the line of a script that an error is about. Pure."""
-from __future__ import annotations
-
 import re
 from typing import Final
 

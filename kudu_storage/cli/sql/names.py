@@ -1,15 +1,11 @@
 """The names that a statement can use: tables, columns, functions and keywords."""
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Sequence
 from functools import cached_property
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from kudu_storage.query.sql_text import fold, quote
-
-if TYPE_CHECKING:
-    from kudu_storage.query.connection import SqlConnection
+lazy from kudu_storage.query.connection import SqlConnection
 
 _PLAIN: Final = re.compile(r"[^\W\d]\w*")
 _IMPALA_KEYWORDS: Final = ("upsert", "kudu", "hash", "partitions", "tblproperties", "block_size")

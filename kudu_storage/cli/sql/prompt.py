@@ -1,6 +1,4 @@
 """The prompt: reads statements from a terminal, with history and completion, and runs them."""
-from __future__ import annotations
-
 import time
 from typing import Final
 

@@ -2,8 +2,6 @@
 
 An entry is a whole statement, however many lines it has. The prompt works without the file, and without readline.
 """
-from __future__ import annotations
-
 import contextlib
 import json
 import os

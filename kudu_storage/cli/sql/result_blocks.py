@@ -2,8 +2,6 @@
 
 A value whose type Kudu does not have, such as a list or an interval, becomes DuckDB's text for it.
 """
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace

@@ -1,6 +1,4 @@
 """Writes a query's result as a table for people, or in one of the formats of exports."""
-from __future__ import annotations
-
 import codecs
 import io
 from collections.abc import Iterator

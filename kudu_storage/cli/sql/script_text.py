@@ -1,6 +1,4 @@
 """Decodes a script line by line, so that a statement from a pipe runs as soon as it has arrived."""
-from __future__ import annotations
-
 import codecs
 import io
 import json

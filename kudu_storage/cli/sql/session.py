@@ -1,13 +1,11 @@
 """Runs the statements and commands of a script or a prompt, and reports their errors."""
-from __future__ import annotations
-
 import re
 import signal
 import sys
 import threading
 from collections.abc import Callable, Iterable, Sequence
 from itertools import takewhile
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import click
 
@@ -25,9 +23,7 @@ from kudu_storage.process.extras import import_duckdb, import_pyarrow
 from kudu_storage.query.interrupts import RecordingHandler, interruptible
 from kudu_storage.query.lost_effects import refuse_lost_object
 from kudu_storage.query.sql_text import Kind, quote, script_of
-
-if TYPE_CHECKING:
-    from kudu_storage.query.connection import SqlConnection
+lazy from kudu_storage.query.connection import SqlConnection
 
 _SCAN_FAILED: Final = "Invalid Input Error: reading the Arrow source failed: "      # DuckDB puts it before our errors
 _ROW_ERRORS_MAX: Final = 10

@@ -1,6 +1,4 @@
 """Splits SQL text into statements. It works on incomplete text too, which DuckDB's parser rejects. Pure."""
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator
 from typing import Final, NamedTuple

@@ -1,6 +1,4 @@
 """Text for people: aligned tables, in which no value can move the cursor or send the terminal a command. Pure."""
-from __future__ import annotations
-
 import re
 import unicodedata
 from collections.abc import Iterable, Iterator, Sequence

@@ -1,6 +1,4 @@
 """Converts the security arguments of kudu.connect() to connection options: the client's identity and whom it trusts."""
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import replace
 from typing import Final

@@ -1,6 +1,4 @@
 """Parses the addresses of servers. Pure."""
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any, Final, NamedTuple
 

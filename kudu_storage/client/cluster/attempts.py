@@ -8,8 +8,6 @@ one. The same holds if its caller was interrupted. Its RPC therefore stays open 
 writes to that replica wait for the response. The server still gets the caller's timeout, by which it orders its queue
 and drops expired requests.
 """
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Sequence
 from typing import Final

@@ -1,11 +1,9 @@
 """Table DDL through the master: create, list, alter and drop. Each method waits for the operation to finish."""
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.addresses import Address
@@ -26,9 +24,7 @@ from kudu_storage.schema.builder import without_column_ids
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.evolution import Alterations
 from kudu_storage.table.wire_conditions import VERSION_COLUMN
-
-if TYPE_CHECKING:
-    from kudu_storage.client.cluster.cluster import Cluster
+lazy from kudu_storage.client.cluster.cluster import Cluster
 
 _log = logging.getLogger(__name__)
 # Between two questions whether the masters are done.

@@ -14,12 +14,10 @@
  F7  Nor does it drop the range of a tablet that the catalog has lost (changes/rounds.N6).
 Runs on the event loop.
 """
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from kudu_storage.changes.iterator import IDLE_CHECKPOINT_S
 from kudu_storage.changes.rounds import Layout, Round, Rounds, diff_schema, newest_column_id
@@ -33,9 +31,7 @@ from kudu_storage.client.cluster.tablets import Tablet, TabletMap
 from kudu_storage.client.cluster.vanished_tablets import vanished_tablets
 from kudu_storage.errors import ClusterError, HistoryDiverged, KuduInvalidArgument, KuduNotFound
 from kudu_storage.schema.schema import Schema
-
-if TYPE_CHECKING:
-    from kudu_storage.client.cluster.cluster import Cluster
+lazy from kudu_storage.client.cluster.cluster import Cluster
 
 # How often a waiting stream asks the master for new ranges and schemas.
 _LOOK_UP_S: Final = 1.0

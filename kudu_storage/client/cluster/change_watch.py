@@ -10,14 +10,12 @@ and one that declines never sees the RPC.
  H3  Each server has at most one waiting RPC of a stream. It stays in flight during rounds.
 Runs on the event loop.
 """
-from __future__ import annotations
-
 import asyncio
 import itertools
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from kudu_storage.background.tasks import start_task
 from kudu_storage.client.cluster.deadlines import Deadline
@@ -32,9 +30,7 @@ from kudu_storage.errors import ClusterError, RequestRefused, RpcError
 from kudu_storage.protos import pb
 from kudu_storage.rpc.proxy import CallOptions
 from kudu_storage.schema.schema import Schema
-
-if TYPE_CHECKING:
-    from kudu_storage.client.cluster.cluster import Cluster
+lazy from kudu_storage.client.cluster.cluster import Cluster
 
 _SERVICE: Final = "kudu_storage.ChangeService"
 _WAIT_S: Final = 5.0
@@ -72,7 +68,7 @@ class _Support(NamedTuple):
 
 class _Waiting(NamedTuple):
     tablets: list[Tablet]
-    response: asyncio.Task[pb.WatchTabletsResponsePB | None]
+    response: "asyncio.Task[pb.WatchTabletsResponsePB | None]"
 
 
 class ChangeWatch:

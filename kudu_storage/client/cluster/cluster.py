@@ -1,6 +1,4 @@
 """One client's state for a cluster: its masters, servers and tables, and the latest timestamp that it has observed."""
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import Sequence
@@ -207,4 +205,3 @@ class Cluster:
     async def close(self) -> None:
         self.writer.drop_overdue()
         await self.servers.close()
-

@@ -1,6 +1,4 @@
 """What a read of the latest rows promises, and the arguments that choose it. Pure."""
-from __future__ import annotations
-
 from enum import Enum
 from typing import Final, Literal
 

@@ -4,8 +4,6 @@
  D2  The backoff doubles from PAUSE_S_MIN to PAUSE_S_MAX, with a jitter of up to half, so that clients that failed
      together do not retry together.
 """
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Callable

@@ -7,8 +7,6 @@ or a small write is sent directly, and an ordinary response completes the operat
      retries and failover thus have one implementation.
  C2  An attempt without a response is adopted within DIRECT_S, since only the coroutine notices a server that hangs.
 """
-from __future__ import annotations
-
 from typing import Final, Protocol
 
 from kudu_storage.client.cluster.attempts import Attempt

@@ -1,6 +1,4 @@
 """Periodic ScannerKeepAlive RPCs for one scanner on a tablet server. Runs on one loop's thread."""
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from typing import Final

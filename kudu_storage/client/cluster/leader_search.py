@@ -8,13 +8,11 @@
  L3  A local read requires the leader without a barrier, and settles for any replica if none that responds leads.
 Runs on the event loop.
 """
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from enum import IntEnum
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.attempts import PATIENCE_S
@@ -26,9 +24,7 @@ from kudu_storage.errors import CallTimeout, ClusterError, KuduNotFound, KuduTim
 from kudu_storage.protos import pb
 from kudu_storage.rpc.connection import ClientConnection
 from kudu_storage.rpc.proxy import Answer, CallOptions
-
-if TYPE_CHECKING:
-    from kudu_storage.client.cluster.cluster import Cluster
+lazy from kudu_storage.client.cluster.cluster import Cluster
 
 LEADER_READS: Final = pb.LeaderReadPB.LEADER_READS
 # Serialized parts of a NewScanRequestPB.

@@ -11,12 +11,10 @@ every combination of those values, and the rows that were not asked for are drop
  K5  A leader that cannot check that it still is one is taken from a map as fresh as a scan's (leader_search.L2).
 Runs on the event loop.
 """
-from __future__ import annotations
-
 from array import array
 from collections.abc import Iterable, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from kudu_storage._native.rows.key_encoder import KeyEncoder
 from kudu_storage._native.rows.layout import RowLayout
@@ -47,9 +45,7 @@ from kudu_storage.rpc.connection import Reply
 from kudu_storage.rpc.core.framing import Method
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.result import Row, row_type
-
-if TYPE_CHECKING:
-    from kudu_storage.client.cluster.cluster import Cluster
+lazy from kudu_storage.client.cluster.cluster import Cluster
 
 # A server sorts a request's keys in one step, so this bounds how long that delays its other work.
 REQUEST_BYTES_MAX: Final = 2 * MIB

@@ -9,8 +9,6 @@
  M5  A token that a master rejects is replaced, also during the search for the leader.
 Runs on the event loop.
 """
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
@@ -55,7 +53,7 @@ class Leader(NamedTuple):
 
     proxy: Proxy
     address: Address
-    response: pb.ConnectToMasterResponsePB
+    response: "pb.ConnectToMasterResponsePB"
 
 
 class Masters:

@@ -8,14 +8,12 @@
  M4  All state is in the object while a call waits, so a cancelled caller loses no rows.
 Runs on the event loop.
 """
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Iterator
 from dataclasses import replace
 from itertools import takewhile
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage._native.columns.filter import BlockFilter
@@ -28,9 +26,7 @@ from kudu_storage.common.limits import KIB, MIB
 from kudu_storage.errors import KuduNotFound
 from kudu_storage.table.keyed_columns import KeyedColumns, with_key
 from kudu_storage.table.scan_position import ScanPosition
-
-if TYPE_CHECKING:
-    from kudu_storage.client.cluster.cluster import Cluster
+lazy from kudu_storage.client.cluster.cluster import Cluster
 
 GROUP_BYTES: Final = 32 * MIB       # for one batch of each tablet
 _BATCH_BYTES_MIN: Final = 16 * KIB

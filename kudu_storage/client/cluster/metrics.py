@@ -1,6 +1,4 @@
 """The resource metrics that servers report for an operation. Pure."""
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from kudu_storage.protos import pb

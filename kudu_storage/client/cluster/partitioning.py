@@ -2,8 +2,6 @@
 
 A range bound is a partial row. A column that is not set stands for its least value, and an empty row is unbounded.
 """
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import Final

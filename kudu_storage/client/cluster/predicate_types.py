@@ -4,22 +4,18 @@ A predicate travels as a column name and raw cells, which a server reads as valu
 check the types of projected columns only. Projecting the predicate's column would send its cells over the network, so
 the scan compares its table's schema with the master's instead. Key columns cannot be dropped and cost no RPC.
 """
-from __future__ import annotations
-
 import asyncio
 import math
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.protos import pb
 from kudu_storage.table.predicates import require_same_cells
-
-if TYPE_CHECKING:
-    from kudu_storage.client.cluster.cluster import Cluster
-    from kudu_storage.client.cluster.tables import TableInfo
-    from kudu_storage.client.cluster.tablet_scan import ScanSpec
+lazy from kudu_storage.client.cluster.cluster import Cluster
+lazy from kudu_storage.client.cluster.tables import TableInfo
+lazy from kudu_storage.client.cluster.tablet_scan import ScanSpec
 
 # How long one check covers the further tablets that a scan opens.
 _VALID_S: Final = 1.0

@@ -4,20 +4,16 @@ That is normally the latest timestamp that any server returned. But a server ref
 its clock, so one server with a wrong clock would lock its clients out of all others. A server that has refused is sent
 only the timestamp of this client's last write to the tablet, which still lets the client read its own writes.
 """
-from __future__ import annotations
-
 import logging
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from kudu_storage.client.cluster import statuses
 from kudu_storage.common.hybrid_clock import AHEAD_US_MAX
 from kudu_storage.common.hybrid_time import to_micros
 from kudu_storage.errors import ClusterError, RpcError
 from kudu_storage.protos import pb
-
-if TYPE_CHECKING:
-    from kudu_storage.client.cluster.cluster import Cluster
-    from kudu_storage.client.cluster.tablets import Tablet, TabletServer
+lazy from kudu_storage.client.cluster.cluster import Cluster
+lazy from kudu_storage.client.cluster.tablets import Tablet, TabletServer
 
 _REMEMBERED_S: Final = 60.0     # then the latest timestamp is tried again
 _log = logging.getLogger(__name__)

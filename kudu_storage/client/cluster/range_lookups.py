@@ -5,10 +5,8 @@
  G3  The timeout covers the whole call, as for a lookup, and not each batch.
 Runs on the event loop.
 """
-from __future__ import annotations
-
 import asyncio
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage.client.cluster.consistency import ReadLevel
@@ -17,9 +15,7 @@ from kudu_storage.client.cluster.merged_scan import MergedScan
 from kudu_storage.client.cluster.tables import TableInfo
 from kudu_storage.client.cluster.tablet_scan import AT_SNAPSHOT, LATEST, ScanSpec
 from kudu_storage.table.key_ranges import WantedRange, implied_predicates, least_key_from
-
-if TYPE_CHECKING:
-    from kudu_storage.client.cluster.cluster import Cluster
+lazy from kudu_storage.client.cluster.cluster import Cluster
 
 # A batch's own timeout gets to expire first, because its error names the cause.
 _GRACE_S: Final = 0.05

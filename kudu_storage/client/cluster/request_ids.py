@@ -5,8 +5,6 @@
  Q2  All attempts of a request have the same sequence number, and increasing attempt numbers.
 Runs on the event loop.
 """
-from __future__ import annotations
-
 import uuid
 
 from kudu_storage.protos import pb

@@ -3,8 +3,6 @@
 Like Kudu's clients, it recognizes a deposed leader by the status alone (ILLEGAL_STATE, ABORTED), because servers give
 no better code for it.
 """
-from __future__ import annotations
-
 from enum import Enum
 from typing import Final
 

@@ -1,6 +1,4 @@
 """Connections to a cluster's servers: one for each address, opened on first use."""
-from __future__ import annotations
-
 import asyncio
 from typing import Final
 

@@ -1,6 +1,4 @@
 """A lookup that concurrent callers share. It outlives their timeouts, so that impatient ones succeed in the end."""
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine
 from typing import Any

@@ -1,6 +1,4 @@
 """Converts Kudu's statuses to exceptions, with the texts that Kudu's own clients use. Pure."""
-from __future__ import annotations
-
 from typing import Any, Final
 
 from kudu_storage.errors import (

@@ -8,8 +8,6 @@ name may have been taken for years while that attempt never arrived.
  C2  A retry changes the table that the first attempt meant, never another one that has its name by then.
  C3  An alteration that could succeed twice, with a different result, is not retried once the table has changed.
 """
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

@@ -13,15 +13,13 @@
  A8  A scan asks the master first if it may match a range that the cached map lacks. A local scan goes on without it.
 Runs on the event loop.
 """
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Coroutine, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage.background.tasks import shielded, start_task
@@ -38,9 +36,7 @@ from kudu_storage.rpc.proxy import Answer
 from kudu_storage.schema.keys import decode_key, is_greatest_key
 from kudu_storage.schema.partition import PartitionSchema
 from kudu_storage.table.partition_pruner import Pruner
-
-if TYPE_CHECKING:
-    from kudu_storage.client.cluster.cluster import Cluster
+lazy from kudu_storage.client.cluster.cluster import Cluster
 
 AT_ONCE: Final = 4
 OPENING_MAX: Final = 16         # Kudu's servers queue only 50 RPCs by default.

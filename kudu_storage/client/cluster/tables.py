@@ -1,6 +1,4 @@
 """The metadata of an open table, as the master described it."""
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from functools import cached_property, lru_cache
 from typing import Final

@@ -21,15 +21,13 @@
      order first asks the replica for the latest snapshot that it has.
 Runs on the event loop.
 """
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from contextlib import suppress
 from copy import copy
 from dataclasses import dataclass, replace
 from functools import lru_cache
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage._native.columns.filter import BlockFilter
@@ -56,9 +54,7 @@ from kudu_storage.schema.keys import is_greatest_key
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.predicates import Predicate
 from kudu_storage.table.rankings import Ranking
-
-if TYPE_CHECKING:
-    from kudu_storage.client.cluster.cluster import Cluster
+lazy from kudu_storage.client.cluster.cluster import Cluster
 
 # kudu.ReadMode, kudu.OrderMode, kudu.ReplicaSelection
 LATEST, AT_SNAPSHOT, YOUR_WRITES = 1, 2, 3

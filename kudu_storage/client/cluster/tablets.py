@@ -11,8 +11,6 @@
  T6  A map takes several RPCs, between which a range may be added or dropped. So tablets that do not fit the metadata
      are listed again, until two lists are equal.
 """
-from __future__ import annotations
-
 import asyncio
 from collections import defaultdict
 from collections.abc import AsyncIterator, Sequence

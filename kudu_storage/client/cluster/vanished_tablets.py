@@ -7,11 +7,9 @@
  V3  Kudu has no codes for the reasons. Its masters and ours use the same words.
 Runs on the event loop.
 """
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.masters import Leader
@@ -21,11 +19,9 @@ from kudu_storage.common.majority import is_majority
 from kudu_storage.errors import RpcError
 from kudu_storage.protos import pb
 from kudu_storage.rpc.proxy import CallOptions
-
-if TYPE_CHECKING:
-    from kudu_storage.changes.checkpoints import Bounds
-    from kudu_storage.client.cluster.cluster import Cluster
-    from kudu_storage.client.cluster.tables import TableInfo
+lazy from kudu_storage.changes.checkpoints import Bounds
+lazy from kudu_storage.client.cluster.cluster import Cluster
+lazy from kudu_storage.client.cluster.tables import TableInfo
 
 _TABLETS_PER_RPC: Final = 10_000    # our masters' limit
 _RESERVE_FLAG: Final = "metadata_for_deleted_table_and_tablet_reserved_secs"

@@ -4,8 +4,6 @@ On Kudu's servers NaN equals every number. So NaN is never sent, and a compariso
 else in this package. Rows that hold NaN still match each comparison for equal or greater numbers on such a server,
 which no predicate can prevent; see cluster/tablet_scan.S11.
 """
-from __future__ import annotations
-
 import math
 import struct
 from collections.abc import Sequence

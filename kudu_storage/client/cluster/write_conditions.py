@@ -1,6 +1,4 @@
 """What a batch asks of its tablets' leaders beyond Kudu's row operations. Pure."""
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple
 

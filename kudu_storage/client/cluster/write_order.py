@@ -10,8 +10,6 @@ leader change is retried later. Without ordering, an earlier value of a row coul
  O4  A row keeps its queue only while the tablets stay the same. A batch for other tablets waits for all earlier ones.
 Runs on the event loop.
 """
-from __future__ import annotations
-
 import asyncio
 
 from kudu_storage.background.tasks import shielded

@@ -10,13 +10,11 @@
  B6  Nothing is sent to a replica that has not yet responded to a write that was given up (attempts.py).
 Runs on the event loop. A batch must not change until its write has ended.
 """
-from __future__ import annotations
-
 import asyncio
 from array import array
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from kudu_storage._native.encoding.fields import bytes_field, field_prefix
 from kudu_storage._native.rows.request import RowBatch
@@ -38,9 +36,7 @@ from kudu_storage.rpc.core.framing import Buffer, Method
 from kudu_storage.table.atomic_batch import not_atomic
 from kudu_storage.table.conditions import EVERY_ROW, Cells
 from kudu_storage.table.wire_conditions import cells_of
-
-if TYPE_CHECKING:
-    from kudu_storage.client.cluster.cluster import Cluster
+lazy from kudu_storage.client.cluster.cluster import Cluster
 
 _WRITE: Final = Method(TABLET_SERVER, "Write")
 UNCOVERED: Final = "No tablet covering the requested range partition"
@@ -77,7 +73,7 @@ class Written:
     conditions: BatchConditions | None = None
     refused: list[Refused] = field(default_factory=list)
     lost: list[Lost] = field(default_factory=list)
-    metrics: list[pb.ResourceMetricsPB] = field(default_factory=list)       # of each response
+    metrics: "list[pb.ResourceMetricsPB]" = field(default_factory=list)       # of each response
     values: dict[int, Cells] = field(default_factory=dict)      # the sums of increments, by position
 
     @property

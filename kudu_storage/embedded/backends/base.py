@@ -2,13 +2,11 @@
 
 A member without a docstring does what the member of `Tablet` with the same name documents. All are thread-safe.
 """
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from functools import cached_property
-from typing import TYPE_CHECKING, Any, Final, Protocol
+from typing import Any, Final, Protocol
 
 from kudu_storage.common.times import Duration
 from kudu_storage.errors import (
@@ -31,9 +29,7 @@ from kudu_storage.tablet.scans.open_scan import Wanted
 from kudu_storage.tablet.scans.scanner import Scanner, ScanOpener
 from kudu_storage.tablet.writes.leader import AnyLeader
 from kudu_storage.wal.log import Log
-
-if TYPE_CHECKING:
-    from kudu_storage.changes import ChangeStream
+lazy from kudu_storage.changes import ChangeStream
 
 _NO_LIMIT: Final = nullcontext()
 

@@ -1,6 +1,4 @@
 """Parses the entries of a master's system catalog from a read-only view of its tablet."""
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any, Final
 

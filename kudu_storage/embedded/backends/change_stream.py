@@ -3,8 +3,6 @@
 A round reads one view, which also gives its schema, so a schema change cannot race with it. A waiting stream polls the
 tablet's last applied timestamp, which costs writers nothing.
 """
-from __future__ import annotations
-
 import time
 import weakref
 from collections.abc import Callable, Iterator

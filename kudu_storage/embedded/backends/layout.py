@@ -3,8 +3,6 @@
 The consensus metadata is written first, then the log with the first term's NO_OP, then the superblock. A server finds a
 tablet by its superblock, so a crash in between leaves no tablet, only unreferenced files.
 """
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Iterator, Sequence

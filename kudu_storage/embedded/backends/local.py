@@ -1,8 +1,6 @@
 """The backend of a tablet that this process has open for writing. opening.py creates it."""
-from __future__ import annotations
-
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from kudu_storage._native.base.uninterrupted import finalizer, interruptible, uninterrupted
 from kudu_storage.embedded.backends.base import Staging, WritableTabletBackend
@@ -34,9 +32,9 @@ from kudu_storage.tablet.writes.open_transactions import abort_transactions, req
 from kudu_storage.tablet.writes.sole_leader import SoleLeader
 from kudu_storage.tablet.writes.staged_write import StagedWrite
 from kudu_storage.wal.log import Log
-
-if TYPE_CHECKING:
-    from kudu_storage.embedded.expiry.passes import Expiry
+lazy from kudu_storage.embedded.expiry.passes import Expiry
+lazy from kudu_storage.scrub.tablets import tablet_listing
+lazy from kudu_storage.wal.scrub.store_scrub import start_scrub
 
 
 class LocalTabletBackend(InProcessBackend, WritableTabletBackend):
@@ -142,8 +140,6 @@ class LocalTabletBackend(InProcessBackend, WritableTabletBackend):
             column_id = ttl.column_in(self.public.schema).id
             assert column_id is not None
         if (expiry := self._expiry) is None:
-            from kudu_storage.embedded.expiry.passes import Expiry  # Other tablets start faster without it.
-
             expiry = Expiry(self.leader, self.maintenance, column_id, ttl.seconds)
             if self._scheduler is not None:
                 self._expiry_thread = ExpiryThread(expiry, self.tablet_id)
@@ -165,9 +161,6 @@ class LocalTabletBackend(InProcessBackend, WritableTabletBackend):
             return
         log = self.log._backend.writable()
         if (running := log.scrub) is None:
-            from kudu_storage.scrub.tablets import tablet_listing
-            from kudu_storage.wal.scrub.store_scrub import start_scrub  # Other tablets start faster without these.
-
             start_scrub(log, wanted, tablet_listing(*self.holder.files))
         elif running.options != wanted:
             raise InvalidArgument(f"the tablet is shared with scrub={running.options.interval_s:g} and "

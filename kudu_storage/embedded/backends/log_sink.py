@@ -6,8 +6,6 @@ G3  A COMMIT gets no sync of its own while writes go on. In a log that syncs eac
     operation, by a flush, or after COMMIT_DELAY_S. A crash before that loses nothing: opening commits the operation,
     and the segment's header tells a replay without metadata that it is committed.
 """
-from __future__ import annotations
-
 import contextlib
 from collections import deque
 from collections.abc import Sequence

@@ -1,6 +1,4 @@
 """Checks that a replica can be opened as an embedded tablet, which must be its own only voter."""
-from __future__ import annotations
-
 from pathlib import Path
 
 from kudu_storage.embedded.backends.log_sink import check_one_voter

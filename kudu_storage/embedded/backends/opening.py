@@ -11,8 +11,6 @@ B5  The first tablet to open deletes the blocks that a crashed operation provabl
 B6  Opening, creating and closing are atomic with respect to signals: a handler's exception is raised after they finish,
     or during replay, in which case the tablet is closed. It ends the waits in close(), but closing completes.
 """
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable
 from dataclasses import replace

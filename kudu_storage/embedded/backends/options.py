@@ -1,9 +1,7 @@
 """Validates and parses the options that `Tablet.open()` and `Tablet.create()` have in common. Opens nothing."""
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import field
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from kudu_storage.common.limits import MIB
 from kudu_storage.common.sizes import parse_bytes
@@ -22,9 +20,7 @@ from kudu_storage.wal.options import (
     check_log_options,
     check_scrub,
 )
-
-if TYPE_CHECKING:
-    from kudu_storage.wal.scrub_options import ScrubOptions
+lazy from kudu_storage.wal.scrub_options import ScrubOptions
 
 Options = Mapping[str, Any]     # only those that the caller has given
 _LOG_OPTIONS = frozenset({"durability", "segment_size", "compression", "queue_size", "cache_size", "retention",

@@ -3,8 +3,6 @@
 It runs when log GC is overdue (wal/short_runs.py), so about once in OPENINGS_MAX openings. It flushes what they wrote,
 and compacts only as much as keeps the number of small rowsets and delta files bounded.
 """
-from __future__ import annotations
-
 import time
 from dataclasses import replace
 from typing import Final

@@ -1,6 +1,4 @@
 """The last step of an embedded tablet's bootstrap: create its sole leader and commit the pending operations."""
-from __future__ import annotations
-
 from kudu_storage.common.opid import OpId
 from kudu_storage.embedded.backends.log_sink import WalSink
 from kudu_storage.errors import Unsupported

@@ -3,8 +3,6 @@
 A MemRowSet is flushed apart from the deltas. So a row that was inserted again can be in a rowset, while the deletion
 of its predecessor is lost with the log. The tablet would then have two live rows with one key.
 """
-from __future__ import annotations
-
 import heapq
 from collections import deque
 from collections.abc import Iterator, Sequence

@@ -1,6 +1,4 @@
 """Finds a table's replica in the directory of a stopped node, so that it can be read as a tablet. Read-only."""
-from __future__ import annotations
-
 import contextlib
 from pathlib import Path
 

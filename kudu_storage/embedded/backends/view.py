@@ -12,8 +12,6 @@ O4  A writer deletes the files that it has rewritten, unaware of this view. A re
 O5  refresh() never changes a snapshot, because only timestamps up to the view's newest operation are accepted. An
     operation in flight could still get any later timestamp, whatever the clock says.
 """
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable
 from contextlib import suppress

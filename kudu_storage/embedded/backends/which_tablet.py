@@ -1,6 +1,4 @@
 """Selects the tablet that a caller means in a file system."""
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from kudu_storage.errors import InvalidArgument, NotFound

@@ -6,8 +6,6 @@ K2  A block that the backup does not need has a DELETE record. Its space is free
     only if no other copy has a link to the file.
 K3  A data file that is mostly dead space is not shared again, so backups stay bounded where no holes can be punched.
 """
-from __future__ import annotations
-
 import contextlib
 import os
 import time

@@ -1,6 +1,4 @@
 """Backs up a directory from outside: tells a log from tablets, and selects the tablets."""
-from __future__ import annotations
-
 import os
 from collections.abc import Iterable, Sequence
 

@@ -4,8 +4,6 @@ A1  A block counts only if the tablet's superblock still listed it after it was 
     after a superblock without it, and a deleted block reads as zeros.
 A2  If a pinned superblock has lost a block, the tablet is pinned again, and only the missing blocks are copied.
 """
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Sequence

@@ -6,8 +6,6 @@ T2  The consensus metadata and the bound of the read timestamps are no older tha
 T3  The log's record of the latest generation is kept only if it shows that the superblock is outdated
     (superblock_age.A2). Without it, the backup of such a source could pass verification and have wrong rows.
 """
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Iterator
@@ -71,7 +69,7 @@ class PinnedTablet:
 
     superblock: Superblock
     superblock_path: Path
-    consensus: pb.ConsensusMetadataPB
+    consensus: "pb.ConsensusMetadataPB"
     consensus_path: Path
     log: PinnedLog
     read_time_bound: int

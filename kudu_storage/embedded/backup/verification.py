@@ -1,6 +1,4 @@
 """Verifies the tablets of a new backup before it replaces the previous one."""
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Final
 

@@ -6,21 +6,17 @@ K2  It misses the time in which the machine is off, which looks like a jump of t
     that were written before the jump have then expired by either clock.
 K3  Each start of the machine counts as a tenth of that time, so rows also expire on machines that run only briefly.
 """
-from __future__ import annotations
-
 import contextlib
 import time
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from kudu_storage._native.base.step_lock import StepLock
 from kudu_storage.common import retention_clock
 from kudu_storage.common.retention_clock import STORE_INTERVAL_S, RetentionClock
 from kudu_storage.errors import NoSpace
 from kudu_storage.protos import pb
-
-if TYPE_CHECKING:
-    from kudu_storage.tablet.maintenance.operations import Maintenance
+lazy from kudu_storage.tablet.maintenance.operations import Maintenance
 
 _DOUBT_S_MIN: Final = 86_400.0
 _STARTS_IN_DOUBT: Final = 10

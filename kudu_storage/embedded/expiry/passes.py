@@ -2,11 +2,9 @@
 
 E1  The column is identified by its id. It may be renamed, and no other column takes its place.
 """
-from __future__ import annotations
-
 import _thread
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from kudu_storage._native.rows.request import RowBatch
 from kudu_storage.common.hybrid_time import to_micros
@@ -19,9 +17,7 @@ from kudu_storage.table.row_changes import RowChange
 from kudu_storage.tablet.scans.tablet_scan import TabletScan
 from kudu_storage.tablet.writes.requests import write_request
 from kudu_storage.tablet.writes.sole_leader import SoleLeader
-
-if TYPE_CHECKING:
-    from kudu_storage.tablet.maintenance.operations import Maintenance
+lazy from kudu_storage.tablet.maintenance.operations import Maintenance
 
 
 class Expiry:

@@ -2,19 +2,15 @@
 
 The maintenance manager's thread cannot run them: like any writer, a pass may have to wait for its flushes.
 """
-from __future__ import annotations
-
 import weakref
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from kudu_storage._native.base.step_lock import Gate
 from kudu_storage.background.deferred_logging import get_logger
 from kudu_storage.background.threads import Thread, current_thread
 from kudu_storage.errors import KuduStorageError, LogClosed, TabletClosed
 from kudu_storage.process.weak_members import WeakMembers
-
-if TYPE_CHECKING:
-    from kudu_storage.embedded.expiry.passes import Expiry
+lazy from kudu_storage.embedded.expiry.passes import Expiry
 
 _log = get_logger(__name__)
 INTERVAL_MIN_S: Final = 1.0

@@ -1,6 +1,4 @@
 """The `ttl` option of an embedded tablet, and which rows it expires at a given time. Pure."""
-from __future__ import annotations
-
 import datetime
 from typing import Final, NamedTuple
 

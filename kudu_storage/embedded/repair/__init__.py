@@ -1,6 +1,4 @@
 """`kudu-storage repair` and `kudu_storage.repair()`, which fix a stopped log or stopped tablets in place."""
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator
 
@@ -16,6 +14,7 @@ from kudu_storage.errors import (
 )
 from kudu_storage.fs.files.key_providers import KeyProvider
 from kudu_storage.fs.roots import ServerRoots
+lazy from kudu_storage.embedded.repair.roots import advise_tablets
 
 
 @contextlib.contextmanager
@@ -25,7 +24,5 @@ def advising(roots: ServerRoots, table_name: str | None, provider: KeyProvider |
         yield
     except (CorruptionError, NoSuchBlock, NotFound, InvalidArgument, MissingKey, DiskError) as error:
         if not is_shortage(error) and not isinstance(error, NewerVersion):
-            from kudu_storage.embedded.repair.roots import advise_tablets  # A tablet starts faster without it.
-
             advise_tablets(error, roots, table_name, provider)
         raise

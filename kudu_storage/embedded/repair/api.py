@@ -3,8 +3,6 @@
 No state is kept between rounds, so a repair that was killed is simply run again. The last round finds nothing to do,
 after it has read the whole store as opening does.
 """
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable
 from dataclasses import dataclass

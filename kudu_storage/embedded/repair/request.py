@@ -1,6 +1,4 @@
 """The arguments of a repair, and the command that has them. Read-only."""
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 

@@ -1,6 +1,4 @@
 """Plans the repair of a file system: first its instance files, which every tablet needs, and then each tablet."""
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import os

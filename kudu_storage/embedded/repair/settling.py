@@ -1,6 +1,4 @@
 """Makes a tablet consistent whose rowsets have later writes than its log, or which has given up rows."""
-from __future__ import annotations
-
 from contextlib import closing
 
 from kudu_storage._native.base.disk import Disk

@@ -1,6 +1,4 @@
 """Finds the states of the metadata files in a file system's roots, for the verdict. Read-only."""
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Any, Final

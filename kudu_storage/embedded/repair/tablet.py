@@ -6,8 +6,6 @@ T2  The rows never lack a write from the middle of their history: the log keeps 
 T3  A tablet whose superblock or blocks do not fit its log is rebuilt as a new tablet, if the log has all that is
     needed. The new one has the old one's table id, by which a repair that was killed finds it.
 """
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import os

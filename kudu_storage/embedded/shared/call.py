@@ -1,9 +1,8 @@
 """A guest's request and its outcome, for which any thread, greenlet or task can wait."""
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable
 from typing import Any, Protocol
+lazy import asyncio
 
 from kudu_storage._native.base.step_lock import Gate
 from kudu_storage.embedded.shared.waits import AwaitedPeer, WaitWatch
@@ -89,8 +88,6 @@ class GuestCall:
 
     async def settled(self) -> None:
         """Like wait(), in an event loop."""
-        import asyncio
-
         def resume() -> None:
             if not woken.done():
                 woken.set_result(None)

@@ -1,6 +1,4 @@
 """One end of a connection between a guest and its owner. Any thread may send without waiting, and one receives."""
-from __future__ import annotations
-
 import _thread
 import contextlib
 import functools

@@ -1,6 +1,4 @@
 """Finds the owner of a shared directory for one link, or makes its process the owner."""
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from typing import Final

@@ -1,6 +1,4 @@
 """What a guest knows of a tablet that another process owns. It stands in for TabletRows in sessions and scanners."""
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable
 from typing import NamedTuple

@@ -3,8 +3,6 @@
 A guest's scan is always ordered. So when the owner changes, the next one can open it at the same snapshot and leave out
 the rows that were returned.
 """
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace

@@ -1,6 +1,4 @@
 """The owner's side of one guest's connection. Requests start in the order in which they were sent."""
-from __future__ import annotations
-
 import contextlib
 from typing import Any, Protocol
 

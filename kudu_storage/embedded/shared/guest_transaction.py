@@ -1,6 +1,4 @@
 """A guest's transaction. The owner holds its StagedWrite, and drops it when the guest's connection ends."""
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

@@ -2,8 +2,6 @@
 
 One batch is in flight at a time, so a later batch is never applied without an earlier one that failed.
 """
-from __future__ import annotations
-
 import itertools
 from collections.abc import Generator
 from typing import Any

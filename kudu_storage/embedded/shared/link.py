@@ -9,8 +9,6 @@ L4  If no owner can be found or elected, the waiting requests fail, and the next
 L5  A request that its caller has given up is withdrawn. The owner reads the withdrawal before any later request, and
     from then on does not begin the withdrawn one. A later owner only looks up what was announced for it.
 """
-from __future__ import annotations
-
 import _thread
 import itertools
 import os

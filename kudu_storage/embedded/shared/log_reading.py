@@ -1,6 +1,4 @@
 """A guest's iterators over a shared tablet's log. They keep their place themselves, so they continue with any owner."""
-from __future__ import annotations
-
 import math
 import time
 from collections import deque

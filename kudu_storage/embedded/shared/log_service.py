@@ -1,6 +1,4 @@
 """The operations that an owner runs on a tablet's log for guests."""
-from __future__ import annotations
-
 import contextlib
 from typing import Any, Final
 

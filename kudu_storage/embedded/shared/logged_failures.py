@@ -1,6 +1,4 @@
 """Reads from a write's COMMIT which of its rows were rejected, for a writer that has missed the response."""
-from __future__ import annotations
-
 from typing import Any
 
 from kudu_storage._native.applying.commit_writer import FailedRow

@@ -1,6 +1,4 @@
 """What a shared tablet has in each process that uses it: a link, which a fork replaces."""
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable
 from typing import Any

@@ -5,8 +5,6 @@
 The body of a request, a result or an error is a pickle. The two processes may belong to different users, so a pickle
 may name only classes and functions that compute values, and none that opens a file or runs code.
 """
-from __future__ import annotations
-
 import builtins
 import importlib
 import io

@@ -10,8 +10,6 @@ O4  The owner keeps itself reachable. It restores its socket and its locked file
 O5  While it accepts guests, it also locks a byte of that file. So a process that cannot connect knows whether the owner
     is still opening the files, or is out of its reach.
 """
-from __future__ import annotations
-
 import _thread
 import contextlib
 import fcntl

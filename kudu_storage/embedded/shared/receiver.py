@@ -6,8 +6,6 @@ response, and the link's thread stands by. That thread reads at all other times,
 T1  Only the holder of `_turn` reads, and it handles what it has read before a signal handler can run.
 T2  While a request has no response and its caller is not reading, the link's thread reads within `_STAND_BY_S`.
 """
-from __future__ import annotations
-
 import _thread
 import contextlib
 import time

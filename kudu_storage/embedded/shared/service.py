@@ -1,6 +1,4 @@
 """What an owner offers for one tablet, and how an operation says when it runs."""
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, ClassVar, Self

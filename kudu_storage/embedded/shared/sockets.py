@@ -1,6 +1,4 @@
 """The Unix socket in a shared directory, and the connections to it. A forked child does not keep them open."""
-from __future__ import annotations
-
 import _socket
 import contextlib
 import errno

@@ -1,6 +1,4 @@
 """Says which process owns a shared directory, and what its guests may be waiting for, even while it is stopped."""
-from __future__ import annotations
-
 import contextlib
 import os
 import time

@@ -1,6 +1,4 @@
 """The log of a shared tablet. Each call goes to this process's own log, or else to the owner's."""
-from __future__ import annotations
-
 import contextlib
 import operator
 import time

@@ -1,6 +1,4 @@
 """The operations that an owner runs on a tablet for guests."""
-from __future__ import annotations
-
 import contextlib
 import functools
 import os

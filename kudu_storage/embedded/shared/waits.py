@@ -6,8 +6,6 @@ D2  Within `limited()`, the owner applies the timeout, because only it knows whi
 D3  Any other wait logs once what it waits for, and which process holds that.
 D4  Every wait ends once the task that it serves has given it up.
 """
-from __future__ import annotations
-
 import logging
 import math
 import time

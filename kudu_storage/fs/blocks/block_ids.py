@@ -1,6 +1,4 @@
 """Block ids. Pure."""
-from __future__ import annotations
-
 from typing import Final
 
 NO_BLOCK: Final = 0         # the id that stands for none

@@ -22,14 +22,12 @@ C10 One writer at a time syncs the data, and none after a failure. Linux reports
 
 `lock` guards the metadata and the counters. Only the writer that reserved the container writes beyond `next_offset`.
 """
-from __future__ import annotations
-
 import contextlib
 import errno
 import os
 from collections.abc import Iterable, Iterator
 from dataclasses import field
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from kudu_storage._native.base.step_lock import StepLock
 from kudu_storage.common.structs import struct
@@ -40,9 +38,7 @@ from kudu_storage.fs.files.encryption import FileCipher, apply_cipher, content_o
 from kudu_storage.fs.files.pb_container import container_bytes
 from kudu_storage.fs.files.replacement import replacing
 from kudu_storage.fs.files.write_throttle import PacedFile
-
-if TYPE_CHECKING:
-    from kudu_storage._native.base.disk import Disk
+lazy from kudu_storage._native.base.disk import Disk
 
 DATA_SUFFIX: Final = ".data"
 METADATA_SUFFIX: Final = ".metadata"
@@ -57,7 +53,7 @@ class Container:
 
     directory: DataDirectory
     name: str
-    disk: Disk = field(repr=False)
+    disk: "Disk" = field(repr=False)
     next_offset: int = 0            # where the next block starts
     data_end: int = 0               # size of the data file: what is preallocated
     metadata_end: int = 0

@@ -13,8 +13,6 @@ The repairs run in this order, and another crash may interrupt any of them:
 A container with corrupt or malformed records is not touched, because they may be all that locates some blocks. The
 blocks of its intact records are loaded. While a needed block is missing, nothing is repaired (log_manager.L7).
 """
-from __future__ import annotations
-
 import os
 import sys
 import time

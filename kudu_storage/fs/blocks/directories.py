@@ -10,8 +10,6 @@ D5  New blocks avoid full and failed directories as long as the tablet's group h
 A directory that is missing or unreadable at startup has failed; any others continue. One with a corrupt instance file
 is still read, but not written to. Thread-safe. Does blocking I/O.
 """
-from __future__ import annotations
-
 import contextlib
 import copy
 import errno

@@ -1,11 +1,9 @@
 """Opens a server's block manager, of the kind that its instance files specify."""
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Callable, Iterable
 from pathlib import Path
-from typing import TYPE_CHECKING
+lazy import logging
 
 from kudu_storage._native.base.cipher import MAGIC
 from kudu_storage._native.base.disk import Disk
@@ -13,10 +11,8 @@ from kudu_storage.fs.blocks.directories import LOG, open_directories
 from kudu_storage.fs.blocks.options import BlockOptions
 from kudu_storage.fs.files.layout import WALS
 from kudu_storage.fs.files.server_keys import find_key
-
-if TYPE_CHECKING:
-    from kudu_storage.fs.blocks.file_manager import FileBlockManager
-    from kudu_storage.fs.blocks.log_manager import LogBlockManager
+lazy from kudu_storage.fs.blocks.file_manager import FileBlockManager
+lazy from kudu_storage.fs.blocks.log_manager import LogBlockManager
 
 __all__ = ["BlockOptions", "open_block_manager"]
 
@@ -69,8 +65,6 @@ def _has_only_plaintext(directory: Path) -> bool:
     if any(start == MAGIC and path.suffix != ".metadata" for path, start in starts.items()) \
             or not any(start.startswith(b"kudu") for start in starts.values()):
         return False
-    import logging
-
     logging.getLogger(__name__).warning(
         "%s: these blocks are not encrypted, because an earlier release ignored the key in a root that is named %r; "
         "copy the rows into a new directory", directory, WALS)

@@ -9,8 +9,6 @@ F3  When `commit` returns, the names are durable too, including those of new dir
 
 There is no list of blocks other than the directories themselves.
 """
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

@@ -18,8 +18,6 @@ L7  If a needed block is missing, or it is unknown which are needed, any metadat
     else could explain that. Opening then changes no container, and none is reused or removed later (container.C9), so
     that the block is back once that file is restored.
 """
-from __future__ import annotations
-
 import contextlib
 import time
 from collections import deque
@@ -58,6 +56,8 @@ from kudu_storage.fs.blocks.options import BlockOptions
 from kudu_storage.fs.blocks.records import Extent, align_up, create_record, delete_record
 from kudu_storage.fs.blocks.report import CorruptContainer, FsReport, MalformedRecord
 from kudu_storage.fs.blocks.store import BlockStore
+lazy from kudu_storage.fs.blocks.records import CREATE
+lazy from kudu_storage.protos import pb
 
 _IDS_UNKNOWN: Final = 1 << 32       # no directory is so far ahead of the others
 # More than a compaction replaces, such as a whole tablet, is freed at once: flushes wait for the container's lock.
@@ -685,9 +685,6 @@ def _holes(container: Container, extents: Iterable[Extent]) -> list[tuple[int, i
 
 
 def _as_message(block_id: int, extent: Extent) -> object:
-    from kudu_storage.fs.blocks.records import CREATE
-    from kudu_storage.protos import pb
-
     record = pb.BlockRecordPB(op_type=CREATE, timestamp_us=extent.timestamp_us, offset=extent.offset,
                               length=extent.length)
     record.block_id.id = block_id

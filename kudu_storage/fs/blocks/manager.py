@@ -10,22 +10,17 @@ B5  The log block manager never reuses an id that was ever recorded. Ids in supe
 Blocks have no checksums of their own; column files do. Thread-safe, except that a writable block belongs to one thread
 at a time. Calls may block on the disk, and release the GIL meanwhile.
 """
-from __future__ import annotations
-
 import os
 from collections.abc import Buffer, Callable, Iterable, Sequence
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Literal, Protocol, Self
+from typing import Any, Literal, Protocol, Self
 
 from kudu_storage._native.base.uninterrupted import finalizer
 from kudu_storage.errors import InvalidArgument, KuduStorageError, Truncated
 from kudu_storage.fs.blocks.block_ids import block_name
 from kudu_storage.fs.files.encryption import FileCipher, read_at
-
-if TYPE_CHECKING:
-
-    from kudu_storage.fs.blocks.directories import DataDirectories
-    from kudu_storage.fs.blocks.report import FsReport
+lazy from kudu_storage.fs.blocks.directories import DataDirectories
+lazy from kudu_storage.fs.blocks.report import FsReport
 
 BlockState = Literal["open", "finished", "committed", "aborted"]        # of one that is being written
 

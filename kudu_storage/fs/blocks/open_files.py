@@ -1,6 +1,4 @@
 """A cache of open data files that readers share, with a limit on the number of idle ones."""
-from __future__ import annotations
-
 import os
 from collections import OrderedDict
 

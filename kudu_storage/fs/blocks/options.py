@@ -1,6 +1,4 @@
 """The settings of a block manager. Pure."""
-from __future__ import annotations
-
 from kudu_storage.common.limits import (
     BLOCK_BUFFER_BYTES,
     CONTAINER_BYTES_MAX,

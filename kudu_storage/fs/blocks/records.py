@@ -8,14 +8,14 @@ E3  All records of one append have the same timestamp, later than earlier ones. 
     append can explain is a torn tail; anything else is real corruption.
 E4  After corruption, later records are found by their checksums. Contradictions among them are attributed to it.
 """
-from __future__ import annotations
-
 import contextlib
 import re
 import struct
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import field
 from typing import Any, Final
+
+lazy from google.protobuf.message import DecodeError
 
 from kudu_storage._native.base.crc32c import crc32c
 from kudu_storage.common import structs
@@ -86,8 +86,6 @@ def fold(records: Iterable[bytes], data_size: Callable[[], int], path: str) -> F
 
 
 def _parsed(cls: Any, body: bytes, path: str) -> Any:
-    from google.protobuf.message import DecodeError
-
     try:
         record = cls.FromString(body)
     except DecodeError as error:

@@ -3,14 +3,13 @@
 Repairable entries say whether they were repaired. Missing blocks, malformed records and corrupt records are fatal. The
 real tool does not report corrupt records; it stops at them.
 """
-from __future__ import annotations
-
 from dataclasses import field
 from typing import Any
 
 from kudu_storage.common.structs import struct
 from kudu_storage.errors import CorruptionError, KuduStorageError
 from kudu_storage.fs.blocks.block_ids import block_name
+lazy from kudu_storage.protos.text import debug_string
 
 
 @struct()
@@ -162,8 +161,6 @@ class FsReport:
     def _malformed_text(self) -> str:
         if self.malformed is None:
             return _unchecked("malformed LBM records")
-        from kudu_storage.protos.text import debug_string
-
         return "".join(f"{'Repaired' if entry.repaired else 'Fatal error'}: malformed record in container "
                        f"{entry.container}: {debug_string(entry.record)}\n"
                        for entry in self.malformed)

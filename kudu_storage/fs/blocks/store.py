@@ -1,6 +1,4 @@
 """The common base of the log and file block managers: data directories, closing and read-only checks."""
-from __future__ import annotations
-
 import contextlib
 import os
 from abc import ABC, abstractmethod

@@ -12,8 +12,6 @@ N3  An entry records each block's position, because a Kudu server may since have
 The file is empty when no blocks are in flight, and Kudu ignores it. There is one object for each data directory.
 Thread-safe. Does blocking I/O.
 """
-from __future__ import annotations
-
 import contextlib
 import json
 import os

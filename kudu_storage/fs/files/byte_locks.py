@@ -1,6 +1,4 @@
 """Locks on bytes of a file or a directory. They belong to an open file description, and not to a process."""
-from __future__ import annotations
-
 import contextlib
 import errno
 import fcntl

@@ -4,8 +4,6 @@ Version 0 has only the value in its first line. Files that processes of release 
 Later versions keep the two lines, so a corrupt version number is not taken for a later one.
 `load_record` and `replace_record` do blocking I/O.
 """
-from __future__ import annotations
-
 import json
 import re
 import zlib

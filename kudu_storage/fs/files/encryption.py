@@ -6,8 +6,6 @@ E1  No offset gets two contents under one file key: the two would reveal the XOR
     were truncated, or lost in a crash, count as written. So only the writer that created a file appends to it, and only
     until a write fails.
 """
-from __future__ import annotations
-
 import os
 from typing import Final
 

@@ -2,8 +2,6 @@
 
 Each decoder returns the JSON value that the record has now, or raises one of `checked_json.MALFORMED`.
 """
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from typing import Any, Final

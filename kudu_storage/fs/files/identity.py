@@ -1,10 +1,9 @@
 """Tells a directory from its copies, which have the same content and may get the same path. Read-only."""
-from __future__ import annotations
-
 import errno
 import os
 import struct
 from typing import Final
+lazy import ctypes
 
 _STATX_BTIME: Final = 0x800
 _STATX_BYTES: Final = 256
@@ -20,8 +19,6 @@ def identity_of(path: str) -> str:
     A new directory often gets the inode of one that was just removed, so the time of birth is part of it where the file
     system has one. Device numbers change between boots. A snapshot of the whole volume has the same identity.
     """
-    import ctypes
-
     inode, status = os.stat(path).st_ino, ctypes.create_string_buffer(_STATX_BYTES)
     if (statx := getattr(ctypes.CDLL(None, use_errno=True), "statx", None)) is not None:
         if statx(_AT_FDCWD, os.fsencode(path), 0, _STATX_BTIME, status) == 0:

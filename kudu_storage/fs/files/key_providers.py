@@ -1,6 +1,4 @@
 """Key providers, which protect a server key with a key that is not in its directories. Opens nothing."""
-from __future__ import annotations
-
 import os
 from dataclasses import field
 from typing import Final, NamedTuple, Protocol

@@ -3,8 +3,6 @@
 The copiers, the scrub, the verdict (verdict.py) and the manual's page of files are derived from it. A new file takes
 its name from here, and has the encoding SLOTS or RECORD.
 """
-from __future__ import annotations
-
 import enum
 import fnmatch
 import os

@@ -12,8 +12,6 @@ Read-only: it lists directories and opens no file.
 Names that contain `.kudutmp` are files that were being written at a crash. Hidden names and all others that do not fit,
 such as copies called `TABLET.recovery-something`, belong to no tablet and are ignored.
 """
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterable, Iterator

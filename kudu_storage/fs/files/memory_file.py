@@ -1,8 +1,7 @@
 """Anonymous in-memory files."""
-from __future__ import annotations
-
 import os
 from typing import Final
+lazy import ctypes
 
 from kudu_storage.errors import Unsupported
 
@@ -15,8 +14,6 @@ def create_memory_file(label: str) -> int:
     if hasattr(os, "memfd_create"):
         return os.memfd_create(label)
     # conda's Python is built for old C libraries, and lacks the function also where the machine has it.
-    import ctypes
-
     create = getattr(ctypes.CDLL(None, use_errno=True), "memfd_create", None)
     if create is None:
         raise Unsupported("the C library cannot create an in-memory file (memfd_create)", advice="glibc 2.27 or newer")

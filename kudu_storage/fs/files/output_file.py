@@ -5,8 +5,6 @@
 
 May not touch: a server's files, which have their own writers.
 """
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

@@ -15,14 +15,16 @@ C3  A container is replaced atomically: it is written under a temporary name, sy
 
 Reads entire files, with blocking I/O. May not touch: sockets, tablets, logs.
 """
-from __future__ import annotations
-
 import os
 import struct
 from collections.abc import Iterable
 from dataclasses import dataclass
 from functools import cache, cached_property
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
+
+lazy from google.protobuf.descriptor_pool import DescriptorPool
+lazy from google.protobuf.message import Message
+lazy from google.protobuf.message_factory import GetMessageClass
 
 from kudu_storage._native.base.crc32c import crc32c
 from kudu_storage._native.base.disk import Disk
@@ -34,9 +36,6 @@ from kudu_storage.fs.files.pb_records import as_text as as_text
 from kudu_storage.fs.files.presence import read_if_present
 from kudu_storage.fs.files.replacement import replace_file
 from kudu_storage.protos import file_descriptor_set, missing_fields, pb
-
-if TYPE_CHECKING:
-    from google.protobuf.message import Message
 
 __all__ = ["PbContainer", "read_container", "read_single", "write_container", "write_single"]
 
@@ -142,9 +141,6 @@ def _intact(count: int) -> str | None:
 
 
 def _class_from_descriptors(container: PbContainer) -> type[Message]:
-    from google.protobuf.descriptor_pool import DescriptorPool
-    from google.protobuf.message_factory import GetMessageClass
-
     pool = DescriptorPool()
     try:
         for file in _imports_first(container.descriptor_set.file):

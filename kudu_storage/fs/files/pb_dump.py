@@ -10,18 +10,15 @@ Messages are printed with the container's embedded schema, so unknown types prin
 before any corruption are printed before the error is raised. May not touch: anything but the container, read-only, and
 `out`.
 """
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final, Literal, Protocol, get_args
+from typing import Final, Literal, Protocol, get_args
+
+lazy from google.protobuf.message import Message
 
 from kudu_storage.errors import CorruptionError, InvalidArgument
 from kudu_storage.fs.files.pb_container import PbContainer, read_container
 from kudu_storage.protos.text import debug_string, json_string, short_debug_string
-
-if TYPE_CHECKING:
-    from google.protobuf.message import Message
 
 DumpFormat = Literal["default", "oneline", "debug", "json", "json_pretty"]
 

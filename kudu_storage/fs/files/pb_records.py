@@ -1,16 +1,13 @@
 """Parses the header and the records of a protobuf container, whose layout is in pb_container.py. Pure."""
-from __future__ import annotations
-
 import struct
-from typing import TYPE_CHECKING, Final
+from typing import Final
+
+lazy from google.protobuf.message import DecodeError, Message
 
 from kudu_storage._native.base.crc32c import crc32c
 from kudu_storage.common.limits import PB_RECORD_BYTES_MAX
 from kudu_storage.errors import BadChecksum, BadFormat, ForeignFile, LimitExceeded, NewerVersion, Truncated
 from kudu_storage.protos import missing_fields
-
-if TYPE_CHECKING:
-    from google.protobuf.message import Message
 
 MAGIC: Final = b"kuducntr"
 VERSION: Final = 2
@@ -98,8 +95,6 @@ class RecordReader:
 
 def parse_message[MessageT: Message](cls: type[MessageT], data: bytes, path: str,
                                      offset: int | None = None) -> MessageT:
-    from google.protobuf.message import DecodeError
-
     message: MessageT = cls()
     try:
         message.ParseFromString(data)

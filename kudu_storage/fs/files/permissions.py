@@ -3,8 +3,6 @@
 Permissions are only taken away, so the umask holds too. A source's access control list is not copied: the users whom
 only that list admits cannot read the copy.
 """
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

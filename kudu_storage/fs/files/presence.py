@@ -3,8 +3,6 @@
 `os.path` and `pathlib` return False after any error, such as a denied permission or a failed disk.
 A file that is then taken for missing is left out of a backup or of a key rotation.
 """
-from __future__ import annotations
-
 import errno
 import os
 import stat

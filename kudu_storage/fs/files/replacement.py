@@ -1,6 +1,4 @@
 """Replaces a file atomically: the new one is written under a temporary name, synced, and then renamed."""
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

@@ -1,6 +1,4 @@
 """Passes a shared directory's write permissions on to its socket or lock file, so that the kernel enforces them."""
-from __future__ import annotations
-
 import contextlib
 import os
 import stat

@@ -1,6 +1,4 @@
 """Private directories for large temporary files. Each new one removes those that killed processes have left."""
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import os

@@ -8,8 +8,6 @@ Y4  A process that has unlocked nothing does no I/O to learn that a new file is 
 
 Keys are kept until the process ends, and a forked child inherits them. Thread-safe. Does blocking I/O.
 """
-from __future__ import annotations
-
 import contextlib
 import itertools
 import os

@@ -1,6 +1,4 @@
 """How much space the disk of a directory has, and how much of that lies beyond a reserve. Does blocking I/O."""
-from __future__ import annotations
-
 import os
 from typing import Final, NamedTuple
 

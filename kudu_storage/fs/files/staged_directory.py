@@ -15,8 +15,6 @@ G3  No other user can read the new directory while it is built, and none of its 
 G4  Entries are moved in the caller's order, and the first and the last are durable in that order. Until the last has
     moved, the next run takes the others back.
 """
-from __future__ import annotations
-
 import contextlib
 import errno
 import fcntl

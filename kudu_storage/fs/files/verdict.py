@@ -11,8 +11,6 @@ V4  A replica's log directory is created before its first vote, but its first se
 V5  No log is complete for a state on disk, which may have had contents before the first operation.
 V6  The only voter of a group gives nothing up, because no leader could refill it.
 """
-from __future__ import annotations
-
 import enum
 from collections.abc import Sequence
 from typing import NamedTuple

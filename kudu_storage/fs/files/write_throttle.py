@@ -11,8 +11,6 @@ A3  Maintenance cannot starve: it has half of the device's time, in slices that 
 
 This guarantees no durability; the file's owner syncs it at the end. Does blocking I/O.
 """
-from __future__ import annotations
-
 import functools
 import os
 import time

@@ -5,8 +5,6 @@ They are the system's threads, also under gevent, because the archiver's threads
  Q1  Each wait ends. It ends within GRACE_S once the work is abandoned, as by Ctrl-C, and while the store is silent.
  Q2  A call that was given up may still take effect. No later one begins before it has ended, so none is overtaken.
 """
-from __future__ import annotations
-
 import _thread
 import math
 import time

@@ -9,8 +9,6 @@ B3  If the lock is stuck, the child uses a spare file system, which its parent h
 B4  No child shuts its parent's AWS SDK down. That joins the parent's threads, whose ids the child's may have by then.
     The C++ destructors must not run either, so the child ends after its own C exit handlers and a flush of C's streams.
 """
-from __future__ import annotations
-
 import _thread
 import atexit
 import contextlib

@@ -5,8 +5,6 @@
  M3  Keys that are limited to a prefix may not look up the prefix itself, and some not a missing file. A listing then
      stands in for the lookup.
 """
-from __future__ import annotations
-
 import _thread
 import importlib
 import io
@@ -19,6 +17,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, BinaryIO, Final, Literal, NamedTuple
 from urllib.parse import parse_qs, quote, unquote
+
+lazy from pyarrow.fs import FileInfo, FileSelector, FileType
 
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import DiskError, InvalidArgument
@@ -206,8 +206,6 @@ class RemotePath:
                 raise error from None
 
     def _info_from_listings(self) -> Any:
-        from pyarrow.fs import FileInfo, FileType
-
         if self._key == self._store.root_key:
             return FileInfo(self._key, FileType.Directory if self.iterdir() else FileType.NotFound)
         return next((path._listed for path in self.parent.iterdir() if path.name == self.name),
@@ -225,8 +223,6 @@ class RemotePath:
 
     def iterdir(self) -> list[RemotePath]:
         """List the directory. One that does not exist is empty, since object stores do not tell these apart."""
-        from pyarrow.fs import FileSelector
-
         selector = FileSelector(self._key, allow_not_found=True)
         return [RemotePath(info.path.rstrip("/"), self._store, info)
                 for info in self._call("list the directory", lambda: self._store.files.get_file_info(selector))]

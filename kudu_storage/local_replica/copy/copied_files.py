@@ -12,8 +12,6 @@ D5  The source is not trusted: file names are built from numbers, sizes are chec
 
 Not thread-safe. The data directories are locked meanwhile, but this process may have other tablets open in them.
 """
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Iterable, Sequence

@@ -10,8 +10,6 @@ H3  A log anchor shows what is held. It advances as segments are read to their e
 
 Thread-safe: many threads may read while one releases. May not touch: sockets.
 """
-from __future__ import annotations
-
 import _thread
 import os
 from collections.abc import Mapping, Sequence
@@ -49,6 +47,7 @@ from kudu_storage.wal.log_inspection import verify_written
 from kudu_storage.wal.reader import Segment
 from kudu_storage.wal.retention import SegmentFacts
 from kudu_storage.wal.survey import survey_log
+lazy from kudu_storage.wal.loss_record import read_losses
 
 # As many as Kudu's clients read at a time.
 _READ_KEPT: Final = 4
@@ -277,8 +276,6 @@ class StoppedReplica:
 
     def vote_floor(self) -> OpId:
         """Return the former end of a log that was shortened (R17), or MINIMUM_OPID."""
-        from kudu_storage.wal.loss_record import read_losses  # Embedded tablets start faster without it.
-
         return read_losses(str(self._roots.tablet(self.tablet_id).wal_dir)).former_end
 
     def hold_files(self, owner: str) -> HeldFiles:

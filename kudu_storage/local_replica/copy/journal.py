@@ -11,8 +11,6 @@ Integers are little-endian. Anything after the last intact record was being writ
 J1  A record is durable when `add` returns, and its block was durable before.
 J2  The name has Kudu's infix for temporary files, so a Kudu server that starts here removes it and aborts the copy.
 """
-from __future__ import annotations
-
 import os
 import struct
 from collections.abc import Iterable

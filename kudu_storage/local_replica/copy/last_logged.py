@@ -1,6 +1,4 @@
 """Finds where the log of a stopped server's replica ends. Read-only; does blocking I/O."""
-from __future__ import annotations
-
 from kudu_storage.common.opid import OpId
 from kudu_storage.fs.files.layout import TabletFiles
 from kudu_storage.wal.log import Log

@@ -1,6 +1,4 @@
 """Where the log of a replica ends whose files may be set aside, so that its peers can be asked. Does blocking I/O."""
-from __future__ import annotations
-
 from typing import Any, Final, NamedTuple
 
 from kudu_storage._native.base.disk import Disk

@@ -3,8 +3,6 @@
 As in Kudu, a replica is COPYING until it is complete, and one that is left in that state is unusable. Block ids and
 data directories are local to each server, so the copy gets its own.
 """
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Final
 

@@ -7,8 +7,6 @@ S1  The replica itself is not changed, and the copy gets its number only once it
 S2  Nothing is validated, and what cannot be read is left out.
 S3  A copy takes at most half of the space that its disk has above the reserve.
 """
-from __future__ import annotations
-
 import contextlib
 import os
 import shlex

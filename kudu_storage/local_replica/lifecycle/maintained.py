@@ -7,8 +7,6 @@ M3  An operation does as much of its plan as still applies: other threads may ha
 The tablet holds a strong reference to this object, the scheduler a weak one. May not touch: files, except through the
 objects that it is given.
 """
-from __future__ import annotations
-
 import time
 import weakref
 from collections.abc import Callable, Iterable, Iterator

@@ -1,6 +1,4 @@
 """Checks that a tablet can be opened: its metadata, its data state and its data directories."""
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 

@@ -6,8 +6,6 @@ P1  A time is promised once the record on disk is at or above it. The record adv
     one sync in that interval. After a crash, timestamps may be that far ahead of the clock.
 P2  After close(), the record holds the last promised time.
 """
-from __future__ import annotations
-
 import os
 from typing import Final
 

@@ -1,6 +1,4 @@
 """Tablet bootstrap after log replay: build the tablet's stores and apply the operations that have no COMMIT."""
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Sequence
 from dataclasses import replace

@@ -3,8 +3,6 @@
 The rules are those of a Kudu server (write_op.cc, row_operations.cc), because Kudu followers decode each write again.
 Does no I/O and is not thread-safe.
 """
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Final, NamedTuple
 

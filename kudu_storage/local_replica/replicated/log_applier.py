@@ -8,8 +8,6 @@ P3  A late write (log_follower.F4) waits in the same way. A flush treats everyth
 
 Not thread-safe. After an error, nothing more may be applied.
 """
-from __future__ import annotations
-
 import threading
 from typing import Any, Final
 

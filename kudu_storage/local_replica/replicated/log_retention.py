@@ -11,8 +11,6 @@ K4  A schema change is retained until the header of the first retained segment h
 K5  Replaced operations are retained while a retained segment has their indexes. The log could otherwise begin among
     them, and a server of release 0.4 or earlier could not bootstrap a copy of it.
 """
-from __future__ import annotations
-
 import os
 import threading
 from collections.abc import Iterable, Sequence

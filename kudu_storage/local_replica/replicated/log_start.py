@@ -4,8 +4,6 @@ Segments are removed one by one. A crash in between could leave a log that begin
 columns in its first header, and cannot be replayed (log_retention.K4). So a hidden file first records where the log is
 to begin, and the next start finishes the GC. The file stays valid as long as the directory exists.
 """
-from __future__ import annotations
-
 from kudu_storage._native.base.disk import Disk
 from kudu_storage.fs.files.checked_json import load_record, replace_record
 from kudu_storage.fs.files.kinds import LOG_START

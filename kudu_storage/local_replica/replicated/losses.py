@@ -1,6 +1,4 @@
 """Recognizes that a replica has lost data, which its peers must then supply. Does blocking I/O."""
-from __future__ import annotations
-
 import logging
 import os
 from dataclasses import dataclass

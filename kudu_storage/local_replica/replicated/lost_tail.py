@@ -2,8 +2,6 @@
 
 The log itself shows this only at the first restart, because recovery closes its segments.
 """
-from __future__ import annotations
-
 import contextlib
 
 from kudu_storage._native.base.disk import Disk

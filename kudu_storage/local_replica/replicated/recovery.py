@@ -3,8 +3,6 @@
 O1  An operation is applied if it or a later one has a COMMIT. The rest stay pending until Raft commits or aborts them.
 O2  A replica that has voted but has no log is corrupt, not new: it may have acknowledged operations (verdict.V4).
 """
-from __future__ import annotations
-
 import contextlib
 import shutil
 from collections.abc import Callable

@@ -3,8 +3,6 @@
 The file is written before log GC, which would lose the request ids, and by a tablet copy. It is hidden, so Kudu's
 servers do not take it for a segment.
 """
-from __future__ import annotations
-
 import errno
 import logging
 from typing import Final

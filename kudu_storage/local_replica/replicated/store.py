@@ -2,8 +2,6 @@
 
 Opening, sizes() and close() block. The consensus metadata is only read here; the replica's member writes it.
 """
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Mapping
 from typing import Any, Final

@@ -1,6 +1,4 @@
 """Parses column definitions and primary keys. Pure."""
-from __future__ import annotations
-
 from typing import Any, Final
 
 from kudu_storage.errors import InvalidArgument, Unsupported

@@ -1,6 +1,4 @@
 """Applies the columns of a statement to a schema builder or an alterer, of a cluster or of an embedded tablet."""
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from typing import Any, Final, Protocol
 

@@ -1,6 +1,4 @@
 """Converts between the constants of DDL and the values of columns. DuckDB evaluates what is not a literal."""
-from __future__ import annotations
-
 import datetime
 import math
 import re

@@ -1,6 +1,4 @@
 """The rows of SHOW PARTITIONS and DESCRIBE FORMATTED, with Impala's columns and labels. Pure."""
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Final
 

@@ -1,6 +1,4 @@
 """Finds the table or column that a name in DDL means. Case is ignored unless two names differ only in it. Pure."""
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from kudu_storage.errors import InvalidArgument

@@ -1,6 +1,4 @@
 """Parses CREATE TABLE, ALTER TABLE, DROP TABLE and the statements that show them, in Impala's syntax. Pure."""
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Sequence
 from dataclasses import replace

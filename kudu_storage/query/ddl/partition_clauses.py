@@ -1,6 +1,4 @@
 """Parses PARTITION BY and range partitions. Pure."""
-from __future__ import annotations
-
 from typing import Final
 
 from kudu_storage.errors import InvalidArgument

@@ -1,6 +1,4 @@
 """Refuses statements of Impala that DuckDB would call a syntax error, or would accept and ignore. Pure."""
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from typing import Final

@@ -1,6 +1,4 @@
 """Parsed DDL statements, and the result of one. Names are as they were written, without their quotes. Pure."""
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple

@@ -1,6 +1,4 @@
 """Writes a table's definition as the CREATE TABLE statement that recreates it. Pure."""
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 

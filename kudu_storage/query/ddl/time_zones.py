@@ -3,8 +3,6 @@
 DDL takes a time without a zone as UTC, so that a script gives a table the same ranges on every machine. DuckDB takes it
 in the connection's TimeZone. A range that is dropped could thus have other rows than a query with its bounds selects.
 """
-from __future__ import annotations
-
 from functools import cached_property
 from typing import Any, Final
 

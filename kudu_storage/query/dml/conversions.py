@@ -7,10 +7,10 @@ C1  A number is rounded to fit a FLOAT or DOUBLE column, because `3.14159265` is
 C2  A DOUBLE with more digits than that type keeps fits no exact column: DuckDB may have rounded a literal to make it.
 C3  A time without a zone is in the connection's TimeZone, as it is in a WHERE clause. That is UTC unless it was set.
 """
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, Final
+
+lazy from pyarrow import compute
 
 from kudu_storage._native.columns.arrow_numbers import OUT_OF_RANGE, converted_cells
 from kudu_storage._native.row_files.cells import CELL_FAULTS, parsed_cells
@@ -52,8 +52,6 @@ class Converter:
 
     def __init__(self, new_cursor: Callable[[], Any], zone: str) -> None:
         self._arrow = import_pyarrow()
-        from pyarrow import compute
-
         self._compute, self._new_cursor, self._zone = compute, new_cursor, zone
         self.text_names: set[str] = set()       # of the table's text columns, which strings_as_binary shows as BINARY
 

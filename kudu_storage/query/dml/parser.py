@@ -2,8 +2,6 @@
 
 Expressions, queries and joins stay text, which DuckDB parses.
 """
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final

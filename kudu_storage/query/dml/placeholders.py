@@ -1,6 +1,4 @@
 """Matches parameters with placeholders by name, so that the parts of a statement can be reordered. Pure."""
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
 from dataclasses import replace
 from datetime import datetime

@@ -1,6 +1,4 @@
 """Builds the one query whose result has a statement's operations, and says which column each value is for. Pure."""
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final

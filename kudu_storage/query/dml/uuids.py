@@ -3,8 +3,6 @@
 Its setting for exact Arrow types would also change the results of other connections. So the query returns a flag for
 each of its columns, and the text of a UUID is wrapped in a struct, which the Converter knows.
 """
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any, Final
 

@@ -1,6 +1,4 @@
 """A table's columns as SQL sees them: their names, types and defaults. Pure."""
-from __future__ import annotations
-
 from collections import Counter
 from typing import Final
 

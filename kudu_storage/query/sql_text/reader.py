@@ -2,8 +2,6 @@
 
 It reads no further than it is asked to, because expressions and queries are left to DuckDB.
 """
-from __future__ import annotations
-
 import copy
 import functools
 import re

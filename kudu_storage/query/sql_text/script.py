@@ -1,6 +1,4 @@
 """Splits SQL text into statements, and finds out what each of them does. Pure."""
-from __future__ import annotations
-
 import enum
 from collections.abc import Iterator, Sequence
 from contextlib import suppress

@@ -1,6 +1,4 @@
 """Finds what a statement writes to or describes, at any depth. It reads only the words up to each name. Pure."""
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 from typing import Final, NamedTuple

@@ -1,6 +1,4 @@
 """SQL text as DuckDB's tokenizer sees it. There is no other lexer. The text may be incomplete. Pure."""
-from __future__ import annotations
-
 import re
 import string
 from collections.abc import Iterable, Iterator

@@ -1,5 +1,4 @@
 from collections.abc import Callable
-from typing import TypedDict
 
 from kudu_storage._native.applying.targets import RowStores
 from kudu_storage._native.memrowset.memrowset import MemRowSet
@@ -8,6 +7,7 @@ from kudu_storage._native.wal.named_stores import NamedStores
 from kudu_storage._native.wal.segment import BatchChunk
 from kudu_storage.replay.log._tally import LogTally
 from kudu_storage.replay.log._window import PendingWindow
+from kudu_storage.replay.log.problems import ProblemFacts
 
 DONE: int
 CLIENT_SCHEMA: int
@@ -16,15 +16,6 @@ RELOAD: int
 PROBLEM: int
 TRANSACTION: int
 PROBLEM_NAMES: dict[int, str]
-
-class ProblemFacts(TypedDict):
-    code: str
-    segment: int
-    offset: int
-    term: int
-    index: int
-    row: int
-    detail: int
 
 class Replayer:
     has_lost_commits: bool

@@ -2,9 +2,6 @@
 
 Whatever stops it becomes a Problem. An exception means a bug or an unreadable disk.
 """
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
 
 from kudu_storage._native.rows.layout import RowLayout
 from kudu_storage._native.wal.segment import BatchChunk
@@ -13,13 +10,10 @@ from kudu_storage.errors import BadFormat, InternalError, KuduStorageError, Miss
 from kudu_storage.replay.log._replayer import ALTER, CLIENT_SCHEMA, DONE, PROBLEM, RELOAD, TRANSACTION, Replayer
 from kudu_storage.replay.log.found import FoundLog
 from kudu_storage.replay.log.operation_types import WRITE_OP
-from kudu_storage.replay.log.problems import replay_problem
+from kudu_storage.replay.log.problems import ProblemFacts, replay_problem
 from kudu_storage.replay.log.schemas import LogSchemas, parsed
 from kudu_storage.replay.log.transactions import HeldWrite, Transactions
 from kudu_storage.wal.report import Problem
-
-if TYPE_CHECKING:
-    from kudu_storage.replay.log._replayer import ProblemFacts
 
 
 class ReplayDriver:

@@ -1,11 +1,8 @@
 """Opens the segments of a replica's log for replay, and reports those that cannot be replayed. Read-only."""
-from __future__ import annotations
-
 from contextlib import ExitStack, suppress
 from dataclasses import field
 from pathlib import Path
 from types import TracebackType
-from typing import TYPE_CHECKING
 
 from kudu_storage.common.structs import struct
 from kudu_storage.replay.log.generation import Generation, generation_file
@@ -13,9 +10,7 @@ from kudu_storage.wal.log_files import verdict_of
 from kudu_storage.wal.reader import Segment
 from kudu_storage.wal.report import Problem, SegmentReport, SegmentStatus
 from kudu_storage.wal.survey import Survey, SurveyedFile, survey_files, survey_log
-
-if TYPE_CHECKING:
-    from kudu_storage.wal.archive.history.segments import Continuation, LogPart
+lazy from kudu_storage.wal.archive.history.segments import Continuation, LogPart
 
 
 @struct()
@@ -37,7 +32,7 @@ class FoundLog:
     continues_backup: bool = False
     backup_index: int = 0
     backup_timestamp: int = 0
-    parts: dict[int, LogPart] = field(default_factory=dict)
+    parts: "dict[int, LogPart]" = field(default_factory=dict)
     survey: Survey = field(default_factory=lambda: Survey([]))
 
     @property

@@ -3,8 +3,6 @@
 Its number is the superblock's generation. Kudu drops that from a superblock, so the file's details are the ids of the
 flushed stores, which Kudu keeps: the last MemRowSet, then each rowset and its last DeltaMemStore; i64, little-endian.
 """
-from __future__ import annotations
-
 import os
 import struct
 from itertools import chain

@@ -3,8 +3,6 @@
 One thread reads, verifies and decompresses (segment_feed), while this one applies. Both run native code without the
 GIL, and pass chunks of about 1 MiB through a short queue, so memory is bounded whatever the log's size.
 """
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import NamedTuple
 

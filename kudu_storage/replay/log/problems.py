@@ -1,13 +1,8 @@
 """Error messages for the problems that native log replay finds. Pure."""
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Final
+from typing import Final, TypedDict
 
 from kudu_storage.common.opid import OpId
 from kudu_storage.wal.report import Problem
-
-if TYPE_CHECKING:
-    from kudu_storage.replay.log._replayer import ProblemFacts
 
 # code of _replayer.pyx -> (kind of the error class that stands for it, words)
 _WORDS: Final = {
@@ -25,6 +20,16 @@ _WORDS: Final = {
     "bad_index": ("bad_format", "its operation id is out of range"),
     "schema": ("schema_untrusted", "its schema does not match the tablet's"),
 }
+
+
+class ProblemFacts(TypedDict):
+    code: str
+    segment: int
+    offset: int
+    term: int
+    index: int
+    row: int
+    detail: int
 
 
 def replay_problem(facts: ProblemFacts, sequence: int | None, applied: tuple[int, int] | None) -> Problem:

@@ -9,8 +9,6 @@ E3  Whatever rests on headers alone is trusted only as far as ALTERs and writes 
     column confirms its name, type and key role (a mismatch stops replay). The next ALTER that still has the column
     confirms its id, and any ALTER or write its default. Facts that nothing used need no confirmation.
 """
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 from dataclasses import field

@@ -1,8 +1,8 @@
 """Tracks a tablet's schema along a log: the initial schema, its ALTERs, and the client schemas of writes."""
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any, NamedTuple
+
+lazy from google.protobuf.message import DecodeError
 
 from kudu_storage._native.rows.layout import Projection, RowLayout
 from kudu_storage.common.opid import OpId
@@ -21,7 +21,7 @@ class AlteredSchema(NamedTuple):
     layout: RowLayout
     version: int
     table_name: str | None
-    extra_config: pb.TableExtraConfigPB | None
+    extra_config: "pb.TableExtraConfigPB | None"
 
 
 class LogSchemas:
@@ -133,8 +133,6 @@ def _highest_id(schema: Schema) -> int:
 
 def parsed(kind: str, data: bytes) -> Any:
     """Parse a message of the type with that full name. Raises BadFormat."""
-    from google.protobuf.message import DecodeError
-
     message: Any = message_class(kind)()
     try:
         message.ParseFromString(data)

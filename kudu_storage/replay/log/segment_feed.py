@@ -3,8 +3,6 @@
 While it is ahead, it also maps the memory for the rows, which would be a quarter of the other thread's work. With wide
 rows, decompression makes this thread the slower one, and then it leaves that to the other.
 """
-from __future__ import annotations
-
 import queue
 import threading
 import time

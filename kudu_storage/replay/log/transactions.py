@@ -7,8 +7,6 @@ X2  That gives the rows which the server had, because a transaction only inserts
 X3  The superblock's `txn_metadata` may know more than the log, and the reverse. A transaction is unfinished if neither
     has its outcome, or if writes of it are still held. The rows omit it.
 """
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Mapping
 from typing import NamedTuple

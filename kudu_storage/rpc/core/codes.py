@@ -1,6 +1,4 @@
 """The codes of ErrorStatusPB, and the one function that converts them to exceptions. Pure."""
-from __future__ import annotations
-
 from enum import IntEnum
 from typing import Final
 

@@ -13,8 +13,6 @@ F4  _native/messages/rpc_frames splits and assembles frames, and parses headers 
     here parses any other header with protobuf, and words the errors.
 F5  Any input results in frames or in BadFrame, never in another exception.
 """
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import pairwise
 from typing import Final, NamedTuple
@@ -63,7 +61,7 @@ class RequestFrame(NamedTuple):
     method: str
     timeout_ms: int
     required_flags: Sequence[int]
-    request_id: pb.RequestIdPB | None
+    request_id: "pb.RequestIdPB | None"
     message: memoryview
     sidecars: tuple[memoryview, ...]
 

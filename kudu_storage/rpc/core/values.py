@@ -1,6 +1,4 @@
 """The values that the native classes share with connections, callers and handlers. Pure."""
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from enum import Enum
 from typing import Any, Final, NamedTuple

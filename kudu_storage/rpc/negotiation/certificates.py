@@ -1,6 +1,4 @@
 """Decodes PEM certificates, and reads their names, validity and TLS channel bindings (RFC 5929). Pure."""
-from __future__ import annotations
-
 import binascii
 import hashlib
 import re

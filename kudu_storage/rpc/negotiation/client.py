@@ -2,8 +2,6 @@
 
     START --NEGOTIATE--> [TLS --TLS_HANDSHAKE...-->] AUTHENTICATE --SASL_SUCCESS, TOKEN_EXCHANGE...--> DONE
 """
-from __future__ import annotations
-
 import ssl
 from collections.abc import Callable
 from typing import Any, NamedTuple

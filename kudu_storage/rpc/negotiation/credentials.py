@@ -1,7 +1,5 @@
 """A client's tokens and trusted certificates. They may change while channels are open; each negotiation uses one view.
 """
-from __future__ import annotations
-
 import math
 import ssl
 import threading

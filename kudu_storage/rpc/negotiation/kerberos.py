@@ -15,8 +15,6 @@ G2  A client's steps may read files and wait for a KDC, and a server's first ste
 G3  With TLS, the server signs the channel binding of its certificate. If that is not the certificate of the handshake,
     there is a man in the middle.
 """
-from __future__ import annotations
-
 import hmac
 import os
 from collections.abc import Iterator

@@ -5,8 +5,6 @@ Y2  There is no replay cache: a client must sign a fresh nonce before it may sen
 Y3  A principal of another realm maps to a plain user name only by a rule in krb5.conf. Otherwise kudu/x@OTHER, of any
     realm that ours trusts, would be the service user.
 """
-from __future__ import annotations
-
 import ctypes
 import os
 import re

@@ -1,6 +1,4 @@
 """Client authentication mechanisms: a user name, an authentication token, a JWT or a certificate. Pure."""
-from __future__ import annotations
-
 from typing import Protocol
 
 from kudu_storage.errors import BadFrame

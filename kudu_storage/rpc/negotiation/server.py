@@ -5,8 +5,6 @@
 A certificate is checked by the handshake, which then leads straight to CONTEXT. A client that offers nothing but its
 certificate, as Kudu's never do, waits for a response to its last handshake message, so that it can read a refusal.
 """
-from __future__ import annotations
-
 import ssl
 from collections.abc import Callable
 from functools import partial

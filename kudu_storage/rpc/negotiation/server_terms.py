@@ -6,8 +6,6 @@
     Kerberos                       a keytab
     nothing (PLAIN)                no requirement of authentication               the client is trusted
 """
-from __future__ import annotations
-
 import random
 import ssl
 from collections.abc import Callable, Collection
@@ -102,7 +100,7 @@ class ServerTerms:
     make_tls: Callable[[], None] | None = None
     keytab: Keytab | None = None
     check_certificate: Callable[[bytes], Identity] | None = None
-    check_token: Callable[[pb.SignedTokenPB], str] | None = None
+    check_token: "Callable[[pb.SignedTokenPB], str] | None" = None
     check_jwt: Callable[[bytes], str] | None = None
     logs_traces: bool = False
     faults: NegotiationFaults = field(default_factory=NegotiationFaults)

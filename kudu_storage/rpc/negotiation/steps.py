@@ -1,6 +1,4 @@
 """The steps, feature flags and message parsing that both sides of a negotiation share. Pure."""
-from __future__ import annotations
-
 from collections.abc import Callable
 from enum import Enum
 from typing import Any, Final

@@ -1,6 +1,4 @@
 """Kudu's --trusted_subnets: the addresses from which a server accepts unencrypted connections."""
-from __future__ import annotations
-
 import fcntl
 import socket
 from collections.abc import Iterator, Sequence

@@ -5,8 +5,6 @@
     yes                 yes                                     a TLS handshake, then unencrypted
     yes                 no                                      encrypted
 """
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from enum import IntEnum

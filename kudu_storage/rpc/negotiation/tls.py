@@ -4,8 +4,6 @@ Q1  As in Kudu, host names are not verified: a peer with a certificate from the 
 Q2  A context trusts only the given CAs. The machine's own trust store is never read.
 May not touch: sockets, files.
 """
-from __future__ import annotations
-
 import contextlib
 import ssl
 from collections.abc import Sequence

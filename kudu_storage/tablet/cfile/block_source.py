@@ -1,16 +1,11 @@
 """The location of a block's bytes: a range of an open file, as block stores provide it."""
-from __future__ import annotations
-
 from dataclasses import field
-from typing import TYPE_CHECKING
 
 from kudu_storage._native.base.cipher import FileCipher
 from kudu_storage._native.cfile.block_cache import BlockCache
 from kudu_storage._native.cfile.reader import CFileReader
 from kudu_storage.common.structs import struct
-
-if TYPE_CHECKING:
-    from kudu_storage.fs.blocks.manager import ReadableBlock
+lazy from kudu_storage.fs.blocks.manager import ReadableBlock
 
 
 @struct(frozen=True)

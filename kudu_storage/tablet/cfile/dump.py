@@ -1,8 +1,8 @@
 """Prints a column file's values as `kudu fs dump cfile` does, reading one batch at a time."""
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Any, Final
+
+lazy from google.protobuf.message import DecodeError
 
 from kudu_storage._native.cfile.cursor import ColumnCursor
 from kudu_storage._native.cfile.reader import CFileReader
@@ -31,8 +31,6 @@ def header_and_footer(read: Callable[[int, int], bytes], length: int) -> tuple[A
 
     `read(offset, size)` returns bytes of the file. A CFileReader has already opened it, and so validated the sizes.
     """
-    from google.protobuf.message import DecodeError
-
     header_bytes = int.from_bytes(read(_MAGIC_BYTES, 4), "little")
     footer_bytes = int.from_bytes(read(length - 4, 4), "little")
     parts = (("kudu.cfile.CFileHeaderPB", _MAGIC_BYTES + 4, header_bytes),

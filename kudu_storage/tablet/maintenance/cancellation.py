@@ -3,8 +3,6 @@
 An operation (a "step") calls check() between the chunks that it writes. An error raised there is rolled back like any
 other (tablet/maintenance/operations.F1).
 """
-from __future__ import annotations
-
 import contextlib
 import threading
 from collections.abc import Callable, Iterator

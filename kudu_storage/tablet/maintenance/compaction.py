@@ -9,8 +9,6 @@ N1  Inputs are only read. After an error, dropping the transaction leaves everyt
 
 May block on disk. May not touch: the log, the superblock's file.
 """
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 
 from kudu_storage._native.cfile.block_cache import BlockCache

@@ -10,8 +10,6 @@ member, and the problem is solved exactly only where that bound is better. Kudu 
 finds almost nothing. But the approximation is within a factor of two only for the sum of values, not after the union is
 subtracted, so here the bounds alone decide.
 """
-from __future__ import annotations
-
 import heapq
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace

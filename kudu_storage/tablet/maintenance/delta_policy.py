@@ -4,8 +4,6 @@ Every read consults each REDO file of a rowset, so a minor compaction merges man
 are large enough relative to the columns that they change, a major compaction folds them into the base data, where they
 cost reads nothing.
 """
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence, Set
 from dataclasses import field
 from typing import Final, Literal

@@ -3,8 +3,6 @@
 Times are seconds since 1970, unless a name says otherwise; log bytes count from the operation of an index to the log's
 end, as LogSink.bytes_from() tells them.
 """
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Any

@@ -9,8 +9,6 @@ Kudu's util/maintenance_manager.cc:
  4. One that frees disk space, unless another improves reads and wins a random draw.
  5. The one with the highest performance score.
 """
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from typing import Final, Literal

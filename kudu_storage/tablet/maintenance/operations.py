@@ -23,8 +23,6 @@ F7  A step adds nothing to the block cache. It reads its inputs once, and would 
 
 May not touch: the log, except through its LogOwner.
 """
-from __future__ import annotations
-
 import contextlib
 import copy
 import threading

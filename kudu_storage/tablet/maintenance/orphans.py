@@ -6,8 +6,6 @@ O2  The orphans are listed before the protected rowsets are. A step that commits
 
 Thread-safe. Does blocking I/O. May not touch: the log.
 """
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from kudu_storage.fs.block_references import rowset_blocks

@@ -5,8 +5,6 @@ Q2  The log shrinks only up to the lowest remaining anchor, not by all that a fr
 
 The numbers exclude changes that arrive while the action runs.
 """
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, Final, Literal

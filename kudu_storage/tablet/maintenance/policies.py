@@ -27,8 +27,6 @@ P4  Small DeltaMemStores that are due, by their age or by memory pressure, are f
 P5  For the same reason, a rowset that has changes in memory, and so will get another REDO file, has no minor compaction
     until it has CHANGING_REDO_FILES_MIN of them.
 """
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace

@@ -1,6 +1,4 @@
 """Reads the key ranges and sizes of flushed rowsets for the maintenance policies. Does blocking I/O."""
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from weakref import WeakKeyDictionary
 

@@ -4,8 +4,6 @@ A key's position is the fraction of all data that lies below it, assuming that e
 between its smallest and largest key. A rowset's width is its extent on that scale. The height at a key is the number of
 rowsets that a lookup must consult. The measure is that of Kudu's tablet/rowset_info.cc.
 """
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import pairwise
 

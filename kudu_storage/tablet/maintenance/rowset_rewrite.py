@@ -9,8 +9,6 @@ N2  The new rowsets' delta stores hold the changes since duplication began, and 
 
 docs/internals/tablet.md explains the order. Does blocking I/O. May not touch: the log, the superblock, the view.
 """
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Any
 

@@ -10,8 +10,6 @@ K4  A finished file holds no memory, and deltas go to their file while a batch i
 
 Python handles batches, never rows. May block on disk. Not thread-safe. May not touch: the log, the superblock.
 """
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import field
 from typing import Final, Protocol
@@ -71,7 +69,7 @@ class WrittenRowSet:
     recorded.
     """
 
-    message: pb.RowSetDataPB
+    message: "pb.RowSetDataPB"
     row_count: int
     file_bytes: int
     undo: WrittenDeltas | None = None

@@ -1,6 +1,4 @@
 """Tells whether a burst of large scans is going on, for which merge compactions wait (policies.P3). Pure."""
-from __future__ import annotations
-
 import math
 from typing import Final
 

@@ -3,8 +3,6 @@
 A chunk is a block that no superblock ever lists, so after a crash it is deleted like any unfinished output.
 Does blocking I/O. Not thread-safe.
 """
-from __future__ import annotations
-
 import zlib
 from collections.abc import Sequence
 from itertools import accumulate, pairwise

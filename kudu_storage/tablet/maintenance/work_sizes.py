@@ -4,8 +4,6 @@ A rowset's writer holds an open block of each column, a dictionary of each strin
 until that is worth a write. A merge also holds a block and a dictionary of each column of each input. So the sizes
 shrink when many columns share little memory, and only then.
 """
-from __future__ import annotations
-
 from typing import Final
 
 from kudu_storage.common.limits import BLOCK_BUFFER_BYTES, KIB, MIB

@@ -1,6 +1,4 @@
 """Limits how much of the block cache one scan may fill."""
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from kudu_storage._native.cfile.reader import set_thread_caching, thread_reads

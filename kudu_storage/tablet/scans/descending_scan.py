@@ -8,8 +8,6 @@ D3  A window is held in memory. One that exceeds _WINDOW_BYTES_MAX is given up, 
 
 Does blocking I/O. May not touch: the log, or files except through rowsets.
 """
-from __future__ import annotations
-
 from collections.abc import Generator, Iterator
 from functools import cached_property
 from typing import Final

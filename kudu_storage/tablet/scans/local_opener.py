@@ -1,6 +1,4 @@
 """Opens a scan of rows that are in this process: it checks the request, and fixes the view and the snapshot."""
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

@@ -2,8 +2,6 @@
 
 H1  The view and snapshot are held until close(), and by each ScanReading until it ends, so their files are not deleted.
 """
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import field, replace
 from typing import Protocol

@@ -5,8 +5,6 @@ G1  Every error comes from the TabletScan. A ShortRange opens all files of a row
 
 Does blocking I/O, unless told not to wait.
 """
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 

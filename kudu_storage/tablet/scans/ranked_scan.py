@@ -13,8 +13,6 @@ K6  `min` and `max` first look for one row that has the best extreme. If there i
 
 Does blocking I/O. May not touch: the log, or files except through rowsets.
 """
-from __future__ import annotations
-
 import math
 import operator
 import struct

@@ -8,8 +8,6 @@ A3  The first error reaches the consumer and ends the scan. When the consumer st
 
 May not touch: stores, files. It is given iterators.
 """
-from __future__ import annotations
-
 import _thread
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence

@@ -6,8 +6,6 @@ B2  `last_row` is the last row that the caller received. Rows that were only pee
 
 Not thread-safe.
 """
-from __future__ import annotations
-
 import operator
 import threading
 from collections import deque

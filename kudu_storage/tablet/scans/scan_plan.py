@@ -1,6 +1,4 @@
 """The arguments of a TabletScan as a value, for scans that consist of many of them."""
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple
 

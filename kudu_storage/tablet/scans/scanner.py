@@ -12,8 +12,6 @@ S3  A loop that calls close() once it has enough rows ends as if those were the 
 
 A scanner is not thread-safe, but any number of scanners may run at once.
 """
-from __future__ import annotations
-
 import datetime
 import threading
 from collections.abc import Hashable, Iterable, Iterator, Sequence
@@ -41,9 +39,8 @@ from kudu_storage.tablet.scans.scan_cursor import ScanReading
 from kudu_storage.tablet.scans.tablet_scan import scan_stores
 from kudu_storage.tablet.scans.wire_blocks import ColumnarResponses, RowwiseResponses
 from kudu_storage.tablet.stores.view import View
-
-if TYPE_CHECKING:
-    from kudu_storage.table.protocols import ScannerProtocol
+lazy from kudu_storage._native.columns.arrow import ArrowStream
+lazy from kudu_storage.table.protocols import ScannerProtocol
 
 BATCH_ROWS = 4096
 THREADS_MAX = 256
@@ -337,8 +334,6 @@ class Scanner(ScanBuilder, ScanReads):
 
     def __arrow_c_stream__(self, requested_schema: object = None) -> object:
         """Like `to_arrow()`, but produce batches as the consumer asks for them. The stream outlives `close()`."""
-        from kudu_storage._native.columns.arrow import ArrowStream
-
         scan, rest = self._opened(), self._rest()
         blocks = self._streamed(scan.reading(outlives_close=True) if rest is None else rest)
         return ArrowStream(scan.schema, blocks).__arrow_c_stream__(requested_schema)

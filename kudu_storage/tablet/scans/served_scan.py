@@ -9,8 +9,6 @@ V5  A planned scan fills only a part of the block cache (cache_budget.py).
 
 Not thread-safe. May not touch: sockets, the log.
 """
-from __future__ import annotations
-
 import resource
 import threading
 import time

@@ -7,8 +7,6 @@ Q2  It gives up with BlockingIOError where that scan does better, and then has c
 Q3  An ordered read takes the first rows of each store, and merges them. Once a rowset has given enough rows, no other
     store is read beyond the last of them, so a page usually touches only one or two of a tablet's rowsets.
 """
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from operator import attrgetter

@@ -10,8 +10,6 @@ N4  A diff scan reads only the rowsets, and the rows in them, that have a delta 
 
 Does blocking I/O. May not touch: the log, or files except through rowsets.
 """
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from functools import partial
@@ -34,6 +32,7 @@ from kudu_storage.tablet.scans.wire_blocks import ColumnarResponses, RowwiseResp
 from kudu_storage.tablet.stores.disk_rowset import BATCH_ROWS, DiskRowSet, Holdings
 from kudu_storage.tablet.stores.schema_caches import schema_cache
 from kudu_storage.tablet.stores.skip_scan import KeyConditions
+lazy from kudu_storage._native.columns.arrow import ArrowStream
 
 # A thread's share of a rowset in an unordered scan.
 PIECE_ROWS = 1 << 17
@@ -393,8 +392,6 @@ class TabletScan:
         return ColumnarResponses(self)
 
     def __arrow_c_stream__(self, requested_schema: object = None) -> object:
-        from kudu_storage._native.columns.arrow import ArrowStream
-
         return ArrowStream(self.schema, self).__arrow_c_stream__(requested_schema)
 
     def __repr__(self) -> str:

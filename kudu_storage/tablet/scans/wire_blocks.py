@@ -11,8 +11,6 @@ A2  Rows are copied from block buffers into sidecars at most once, natively, wit
 Not thread-safe. Messages are filled only through their attributes. May not touch: sockets, or files except through the
 scan.
 """
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Iterable, Iterator, Sequence

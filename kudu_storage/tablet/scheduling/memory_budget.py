@@ -1,6 +1,4 @@
 """The memory that the tablets of a process use, and their budget (scheduler.S6)."""
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

@@ -1,6 +1,4 @@
 """The maintenance manager's interfaces to a tablet and to the clock."""
-from __future__ import annotations
-
 import threading
 import time
 from typing import Protocol

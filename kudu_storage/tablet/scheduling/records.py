@@ -1,6 +1,4 @@
 """What the maintenance manager remembers of tablets and of their actions. Its lock guards all of it. Pure."""
-from __future__ import annotations
-
 import weakref
 from collections.abc import Iterator
 from dataclasses import field

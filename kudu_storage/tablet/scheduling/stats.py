@@ -1,6 +1,4 @@
 """The maintenance manager's records as values for json.dumps. Pure."""
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -6,8 +6,6 @@
 Kudu has no field for the counter and drops ours when it rewrites a superblock. Bootstrap therefore also reads the
 column itself, including the deleted rows that are still stored.
 """
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from kudu_storage._native.applying.proposals import highest_number

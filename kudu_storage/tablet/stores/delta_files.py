@@ -8,12 +8,12 @@ D3  A read holds few blocks of a file, however long a row's history is. A batch 
 
 Threads share a DeltaFile; each scan has its own DeltaWindow. May not touch: blocks, superblocks.
 """
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Iterator, Sequence
 from itertools import pairwise
 from typing import NamedTuple
+
+lazy from google.protobuf.message import DecodeError
 
 from kudu_storage._native.cfile.cursor import ColumnCursor
 from kudu_storage._native.cfile.reader import CFileReader
@@ -193,8 +193,6 @@ def is_between(deltas: DeltaStats | DeltaMemStore | None, since: Snapshot, snaps
 
 
 def _stats_of(reader: CFileReader) -> DeltaStats | None:
-    from google.protobuf.message import DecodeError
-
     data = reader.metadata.get(STATS_KEY)
     if data is None:
         return None

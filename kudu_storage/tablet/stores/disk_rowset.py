@@ -6,11 +6,9 @@ F3  What is read must agree with the rowset's other files: the row count, the co
 
 Thread-safe, but each scan and finder belongs to one thread. Calls block on the disk. May not touch: the log.
 """
-from __future__ import annotations
-
 import _thread
 from collections.abc import Iterator, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from kudu_storage._native.cfile.reader import CFileReader
 from kudu_storage._native.cfile.zone_map import ZONE_MAP_KEY
@@ -36,10 +34,8 @@ from kudu_storage.tablet.cfile.block_source import BlockSource, open_column_file
 from kudu_storage.tablet.stores import pruning
 from kudu_storage.tablet.stores.delta_files import DeltaFile, batch_end, is_between
 from kudu_storage.tablet.stores.skip_scan import KeyConditions
-
-if TYPE_CHECKING:
-    from kudu_storage._native.cfile.block_cache import BlockCache
-    from kudu_storage.fs.blocks.manager import BlockOpener
+lazy from kudu_storage._native.cfile.block_cache import BlockCache
+lazy from kudu_storage.fs.blocks.manager import BlockOpener
 
 BATCH_ROWS = 8192
 # A batch grows from few rows to as many as hold so many bytes of byte strings: cells may be 64 MiB, a column's 2 GiB.

@@ -2,8 +2,6 @@
 
 Does blocking I/O. May not touch: the log, the superblock's file.
 """
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

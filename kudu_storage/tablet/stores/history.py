@@ -14,8 +14,6 @@ H3  If the age is unknown, nothing is dropped, because a reader may have been pr
 H4  H1 assumes that the age was never lower. So this package records its mark in each superblock, and no later age or
     clock leads to a lower one. Kudu records nothing, and serves wrong snapshots once the age is raised.
 """
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable
 from dataclasses import replace

@@ -1,6 +1,4 @@
 """Size limits for new rows. Kudu's limits are server flags, so rows in logs and files may be larger. Pure."""
-from __future__ import annotations
-
 from typing import Final
 
 from kudu_storage.common.limits import CELL_BYTES_MAX, ENCODED_KEY_BYTES_MAX, KIB

@@ -11,8 +11,6 @@ makes a lagging replica the leader. Either begins a new term, which uses the los
 
 Thread-safe without a lock: two threads may read the same starts. May not touch: the log, except through OperationLog.
 """
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator
 from itertools import islice

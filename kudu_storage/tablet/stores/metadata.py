@@ -16,8 +16,6 @@ T6  Each commit also stores its generation and the first operation that it needs
 Thread-safe, and stays consistent whatever a signal handler raises. Once it is open, only commit() and delete_orphans()
 block on disk, one at a time; ids and `message` never wait for them. May not touch: the log, except through `sync_log`.
 """
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import field
@@ -70,7 +68,7 @@ class SchemaChange:
     schema: Schema
     version: int
     table_name: str | None = None
-    extra_config: pb.TableExtraConfigPB | None = None
+    extra_config: "pb.TableExtraConfigPB | None" = None
 
     @property
     def history_seconds(self) -> int | None:
@@ -108,8 +106,8 @@ class SuperblockChange:
     schema: SchemaChange | None = None
     data_dirs: tuple[str, ...] = ()
     auto_counter: int = 0
-    transactions: Mapping[int, pb.TxnMetadataPB] = field(default_factory=dict)
-    expiry_clock: pb.ExpiryClockPB | None = None
+    transactions: "Mapping[int, pb.TxnMetadataPB]" = field(default_factory=dict)
+    expiry_clock: "pb.ExpiryClockPB | None" = None
 
     @property
     def rowset_ids(self) -> set[int]:

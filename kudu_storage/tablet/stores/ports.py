@@ -6,8 +6,6 @@ K1  Tokens are acknowledged in append order. If one fails for lack of space, all
     are reused.
 K2  replicate() never waits for the disk. commit() may, for space in the queue.
 """
-from __future__ import annotations
-
 from collections.abc import Generator, Sequence
 from typing import Any, Protocol
 

@@ -7,8 +7,6 @@ G3  The scan gets the blocks of deltas that were decoded for the window, as many
 
 Not thread-safe. Calls block on the disk. May not touch: blocks, superblocks.
 """
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from kudu_storage._native.cfile.cursor import ColumnCursor

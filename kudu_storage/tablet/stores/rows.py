@@ -12,8 +12,6 @@ T8  Every operation that the log must retain is at or above an anchor. Stores an
 
 `applying` is the lock around all changes. May not touch: files, or the log except through `lineage`.
 """
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace

@@ -4,8 +4,6 @@ All tablets of a process share them, so that their size does not grow with the n
 when a schema goes out of use, because its entries would otherwise stay until as many others had displaced them. That
 is rare, and the next scan of each kind makes its entry again.
 """
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import lru_cache
 from typing import Any

@@ -2,8 +2,6 @@
 
 A skip scan only leaves out rows that cannot match. The rows that it reads are still tested.
 """
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from kudu_storage._native.rows.key_intervals import KeyIntervals

@@ -2,8 +2,6 @@
 
 Kudu skips these fields, and drops them when it rewrites a superblock.
 """
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

@@ -3,8 +3,6 @@
 A reader takes the view once and keeps it until it finishes, which also keeps its rowsets' blocks from being deleted. At
 any snapshot, a key is live in at most one store (docs/internals/tablet.V7).
 """
-from __future__ import annotations
-
 from dataclasses import field, replace
 
 from kudu_storage._native.applying.targets import RowStore

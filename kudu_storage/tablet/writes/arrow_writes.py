@@ -1,8 +1,6 @@
 """Writes the rows of any Arrow stream to a tablet in batches. Encoding, logging and applying overlap; no Python per
 row.
 """
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from typing import Any, Final
@@ -116,5 +114,3 @@ def write_arrow(leader: AnyLeader, data: Any, kind: str, *, timeout: float | Non
     schema = leader.rows.schema           # to the end: the tablet's may be changed meanwhile
     rows = ArrowRows(source_of(data, schema), leader.new_batch(schema), operation)
     return _Writer(leader, operation, timeout, error_limit, is_cancelled, fill).write(rows, schema)
-
-

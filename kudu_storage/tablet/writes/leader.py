@@ -2,8 +2,6 @@
 
 sole_leader.py documents the methods.
 """
-from __future__ import annotations
-
 from typing import Any, Protocol
 
 from kudu_storage._native.applying.commit_writer import FailedRow

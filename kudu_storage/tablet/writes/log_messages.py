@@ -1,6 +1,4 @@
 """Builds a leader's own log messages: the NO_OP of a new term, schema changes, and their COMMITs. Pure."""
-from __future__ import annotations
-
 from typing import Final
 
 from kudu_storage.common.opid import OpId

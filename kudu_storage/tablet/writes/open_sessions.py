@@ -4,22 +4,18 @@ E1  An accepted operation is confirmed, or counted in an exception or a log mess
 E2  A manual session is not flushed if an exception leaves its block, or that of its tablet, or ends the program.
 E3  A session that was dropped and could not write all its operations stays open, so that closing reports them.
 """
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Final, NoReturn, Protocol
+from typing import Final, NoReturn, Protocol
 
 from kudu_storage.background.deferred_logging import get_logger
 from kudu_storage.errors import KuduStorageError, LogPoisoned, OutcomeUnknown, RowErrors, RowsNotWritten
 from kudu_storage.process.process_end import at_process_end, ends_by_exception, fail_exit
 from kudu_storage.process.weak_members import WeakMembers
 from kudu_storage.table.operations import FlushMode
-
-if TYPE_CHECKING:
-    from kudu_storage._native.rows.request import RowBatch
-    from kudu_storage.tablet.writes.leader import AnyLeader, WrittenRows
+lazy from kudu_storage._native.rows.request import RowBatch
+lazy from kudu_storage.tablet.writes.leader import AnyLeader, WrittenRows
 
 _log = get_logger(__name__)
 _PROGRAM_ENDED: Final = "the program ended before flush() or close()"

@@ -1,6 +1,4 @@
 """The transactions that this process has open, so that no thread or task waits for the end of its own."""
-from __future__ import annotations
-
 import threading
 import weakref
 from contextvars import ContextVar

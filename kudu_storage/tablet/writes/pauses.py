@@ -1,6 +1,4 @@
 """Pauses: the times in which a transaction, a schema change or a statement's hold has a tablet's writes to itself."""
-from __future__ import annotations
-
 import math
 import os
 import time

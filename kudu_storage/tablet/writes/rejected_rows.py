@@ -2,14 +2,9 @@
 
 Each error is raised once: by the `apply()` that waits for its operation in the mode "sync", or else by the next flush.
 """
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
 
 from kudu_storage.errors import RowError, RowErrors
-
-if TYPE_CHECKING:
-    from kudu_storage.schema.origins import Changes
+lazy from kudu_storage.schema.origins import Changes
 
 
 class DetailedKinds(list[int]):

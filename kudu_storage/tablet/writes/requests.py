@@ -1,6 +1,4 @@
 """Writes one request of many rows through a tablet's leader, and waits for its outcomes."""
-from __future__ import annotations
-
 from kudu_storage.table.conditions import values_of
 from kudu_storage.table.outcomes import row_errors
 from kudu_storage.table.row_writes import Outcomes, RowRequest

@@ -12,8 +12,6 @@ V5  Expected rows are compared in bulk, and only those that differ or are in the
 
 It takes no lock, and serves one thread at a time. Another thread may apply writes meanwhile.
 """
-from __future__ import annotations
-
 import functools
 from collections import deque
 from collections.abc import Callable

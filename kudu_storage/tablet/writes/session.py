@@ -21,8 +21,6 @@ N6  If the session has failed to write and has taken no operation since, closing
 
 Threads may share a session.
 """
-from __future__ import annotations
-
 import contextlib
 import weakref
 from collections import deque
@@ -66,11 +64,9 @@ from kudu_storage.tablet.writes.leader import AnyLeader, SentBatch
 from kudu_storage.tablet.writes.open_sessions import Unfinished, note_closed, note_open, open_sessions
 from kudu_storage.tablet.writes.rejected_rows import DetailedKinds, RejectedRows, is_awaited
 from kudu_storage.tablet.writes.unsent_batches import TabletReads, without_newer_rows
-
-if TYPE_CHECKING:
-    from kudu_storage.schema.origins import Changes
-    from kudu_storage.schema.schema import Schema
-    from kudu_storage.table.protocols import SessionProtocol
+lazy from kudu_storage.schema.origins import Changes
+lazy from kudu_storage.schema.schema import Schema
+lazy from kudu_storage.table.protocols import SessionProtocol
 
 _log = get_logger(__name__)
 _DROPPED: Final = "the session was garbage collected without flush() or close()"

@@ -20,8 +20,6 @@ T12 A write with a row above the size limits is decided too, so that row is logg
 
 Lock order: rows.applying, the superblock's lock, _order. May not touch: files, or the log except through LogSink.
 """
-from __future__ import annotations
-
 import contextlib
 import itertools
 import os

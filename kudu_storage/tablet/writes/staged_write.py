@@ -3,8 +3,6 @@
 X1  From begin() until append() or close(), nothing else is in flight or appended. So transactions are serializable.
 X2  Nothing is logged or applied before append(). The write is then one operation, with one checksum and one timestamp.
 """
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Any, Final
 

@@ -1,6 +1,4 @@
 """Applies table/newer_rows.py to the encoded batches of a tablet's session."""
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final, Protocol
 

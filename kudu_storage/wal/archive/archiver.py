@@ -3,8 +3,6 @@
 V1  At most one thread works for a log at a time.
 V2  One archive never has all threads, so a store that hangs does not hold up the others.
 """
-from __future__ import annotations
-
 import _thread
 import time
 from collections import Counter

@@ -1,6 +1,4 @@
 """The file `deleted` of a timeline, which says when its tablet was deleted on purpose. Does blocking I/O."""
-from __future__ import annotations
-
 import os
 
 from kudu_storage._native.base.disk import Disk

@@ -2,8 +2,6 @@
 
 It is one line, such as `wal-000000012 5d0c9a1e77b3f204`, and is replaced after that segment is durable.
 """
-from __future__ import annotations
-
 import re
 from typing import Final, NamedTuple
 

@@ -10,8 +10,6 @@
 
 A timeline holds one history of a log. Names that begin with a dot are unfinished copies.
 """
-from __future__ import annotations
-
 import hashlib
 import re
 from typing import Final

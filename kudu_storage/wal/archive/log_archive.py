@@ -12,8 +12,6 @@ A8  A directory that has been replaced goes on in its own timeline, and reports 
 
 It holds no reference to the Log and takes none of its locks, so neither waits for the other.
 """
-from __future__ import annotations
-
 import _thread
 import atexit
 import contextlib

@@ -1,6 +1,4 @@
 """The file `origin` of a timeline, which says in plain JSON whose log it holds. Release 0.5.0 wrote none."""
-from __future__ import annotations
-
 import contextlib
 import json
 import os

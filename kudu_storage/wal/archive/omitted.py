@@ -1,6 +1,4 @@
 """Stands in for the archive of a log that remembers one, but was opened without it. Contacts no store."""
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import time

@@ -5,8 +5,6 @@ O2  The file is there before the timeline's first segment, and has a truncation 
 O3  Release 0.5.0 records no owner. The first log that continues such a timeline gets it, unless that log is a restored
     backup which has archived nothing yet.
 """
-from __future__ import annotations
-
 import os
 import posixpath
 from pathlib import Path

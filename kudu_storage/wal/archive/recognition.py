@@ -3,8 +3,6 @@
 An archive is recognized by its segments, so it may be moved or mounted elsewhere. A directory of segments is listed
 only if it lacks the recorded one.
 """
-from __future__ import annotations
-
 import os
 
 from kudu_storage.errors import DiskError

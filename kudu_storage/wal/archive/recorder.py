@@ -1,6 +1,4 @@
 """Keeps the record of an open log's archive up to date (wal/archive_record.py). Does blocking I/O."""
-from __future__ import annotations
-
 import _thread
 import contextlib
 import errno

@@ -2,8 +2,6 @@
 
 Paths are relative to the archive. Each failure is an OSError, which is never taken for a missing file.
 """
-from __future__ import annotations
-
 import contextlib
 import errno
 import fcntl

@@ -5,8 +5,6 @@ T2  A log continues a timeline only if that has no other version of its segments
 T3  The key of an encrypted segment is in the timeline before the segment is.
 T4  Only an intact segment is copied. Archiving stops at any other, so log GC keeps it and all that follow.
 """
-from __future__ import annotations
-
 import itertools
 import os
 import posixpath

@@ -1,6 +1,4 @@
 """Checks a segment before it is archived. Read-only."""
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 

@@ -4,8 +4,6 @@ B1  Only a missing or empty directory is replaced, or an earlier backup of the s
     not open for writing, and has not been written since.
 B2  The previous backup is locked against writers until it is gone, because the new one shares its files.
 """
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import os

@@ -2,8 +2,6 @@
 
 Segments keep their names and their plaintext. An encrypted one gets a new file key (files/encryption.E1).
 """
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

@@ -3,8 +3,6 @@
 It is JSON and never encrypted, so that it stays readable after a key rotation. It has ids and sizes, but no names of
 tables. Opening a backup does not read it.
 """
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -6,8 +6,6 @@ P2  An open segment keeps its bytes whatever log GC or a truncation does, becaus
     Where descriptors are scarce, closed segments are opened again to be read, and may be gone by then.
 P3  No consumer's position is later than it was at the log's end, so a restored consumer skips nothing.
 """
-from __future__ import annotations
-
 import contextlib
 import os
 import time

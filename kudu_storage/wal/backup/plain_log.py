@@ -1,6 +1,4 @@
 """Backs up a log that belongs to no tablet or replica."""
-from __future__ import annotations
-
 import contextlib
 import os
 

@@ -3,8 +3,6 @@
 The writers may be in other processes, so they are recognized by their log's files. An idle source is copied at full
 speed.
 """
-from __future__ import annotations
-
 import contextlib
 import os
 import time

@@ -1,6 +1,4 @@
 """Copies and compares ranges of files in pieces, at the throttle's pace, and reports the progress."""
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

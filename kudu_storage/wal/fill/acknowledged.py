@@ -1,6 +1,4 @@
 """Finds the last operation that a corrupt log has held, which its replica must not forget when it votes (R17)."""
-from __future__ import annotations
-
 import contextlib
 import os
 from dataclasses import dataclass

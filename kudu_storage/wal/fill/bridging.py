@@ -9,8 +9,6 @@ G3  A source that has other content under an OpId before the hole is never used.
 G4  The hole may have replaced operations before it. It is filled from the first of those on, and only if the source
     or an unchanged term shows which that is.
 """
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable, Sequence
 from typing import Final

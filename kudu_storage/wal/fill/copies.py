@@ -1,6 +1,4 @@
 """Finds the segment files of a log, and of the other copies that it is filled from. Read-only."""
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Callable, Collection, Iterable, Sequence

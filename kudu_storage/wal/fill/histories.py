@@ -1,6 +1,4 @@
 """The operations of a log that are not replaced, and how those of two copies compare. Pure."""
-from __future__ import annotations
-
 import bisect
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field

@@ -1,6 +1,4 @@
 """Writes the segments of a filled log, and reads them back. Does blocking I/O."""
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 

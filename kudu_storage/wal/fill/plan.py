@@ -6,8 +6,6 @@ F2  A COMMIT names the stores of one replica, so it comes only from a version of
     left out, so that the operations are applied in order.
 F3  A segment whose header is lost gets that of another one, with no schema change between their beginnings.
 """
-from __future__ import annotations
-
 import contextlib
 import functools
 import itertools

@@ -1,6 +1,4 @@
 """What is known about a log before it is filled, and what is reported afterwards. Pure."""
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from kudu_storage.common.opid import OpId

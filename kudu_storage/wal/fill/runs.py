@@ -2,8 +2,6 @@
 
 The segments here are closed, and opened again for each use, because an archive may have thousands.
 """
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Iterator

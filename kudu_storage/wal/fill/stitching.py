@@ -6,8 +6,6 @@ S2  A segment names the writer before it, so the log is walked backwards. Nothin
 S3  A version may go on where this log was truncated, or restored from a shorter copy. So what follows the log's own
     last run is taken only as far as the rest of the log, the segment's own file or the known end confirms it.
 """
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace

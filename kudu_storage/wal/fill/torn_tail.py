@@ -4,8 +4,6 @@ After a power loss the manifest may be stale, so a hole above its synced end can
 COMMIT only once the operation is durable in its own log (R14). So with fsync, the COMMIT of a dropped operation proves
 that the hole had been synced. A group commit that a power loss has torn never has one.
 """
-from __future__ import annotations
-
 import contextlib
 import logging
 from collections.abc import Callable

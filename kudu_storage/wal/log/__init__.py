@@ -6,15 +6,16 @@ is acknowledged before it is as durable as `durability` requires.
 
 Sharing, archives, backups, the scrub and asyncio are imported where they are used, so that other logs start faster.
 """
-from __future__ import annotations
-
 import contextlib
 import os
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Final, NoReturn, Self
+from typing import Any, Final, NoReturn, Self
+lazy from datetime import timedelta
+
+lazy from google.protobuf.message import EncodeError
 
 from kudu_storage._native.base.disk import Disk
 from kudu_storage._native.base.payload import payload_list
@@ -71,12 +72,10 @@ from kudu_storage.wal.retention import GcPlan, GcResult, RetentionPolicy, Segmen
 from kudu_storage.wal.segment_header import OPAQUE_SCHEMA, SegmentHeader, schema_fields
 from kudu_storage.wal.segment_writers import SegmentWriter
 from kudu_storage.wal.tail_reader import EntryFollower
-
-if TYPE_CHECKING:
-    from datetime import timedelta
-
-    from kudu_storage.wal.log.shared import SharedBackend
-    from kudu_storage.wal.shared.files import Opening
+lazy from kudu_storage.wal.backup.plain_log import back_up_log
+lazy from kudu_storage.wal.log.shared import SharedBackend
+lazy from kudu_storage.wal.shared.files import Opening
+lazy from kudu_storage.wal.tools.repair_steps import advise_log
 
 __all__ = ["Log", "check_log_options"]
 
@@ -90,8 +89,6 @@ def _advising(directory: str) -> Iterator[None]:
         yield
     except (CorruptionError, MissingKey, DiskError) as error:
         if tablet_id_by_path(directory) is None and not is_shortage(error):
-            from kudu_storage.wal.tools.repair_steps import advise_log
-
             advise_log(error, directory)
         raise
 
@@ -216,8 +213,6 @@ class Log(LogAppender):
         disk = default_disk(place) if disk is None else disk
         ensure_directory(place, create, disk)
         if shared:
-            from kudu_storage.wal.shared.files import Opening
-
             opening = Opening(os.path.realpath(place), options, create, tablet_id,
                               None if schema is None else given_schema, schema_version, begin, key)
             with _advising(place):
@@ -661,8 +656,6 @@ class Log(LogAppender):
             WaitTimeout: Segments kept being removed before they were copied.
             DiskError: A file operation failed, for example for lack of space.
         """
-        from kudu_storage.wal.backup.plain_log import back_up_log
-
         self._backend.require_open()
         self._record_end()
         return back_up_log(self._path, path, progress)
@@ -730,8 +723,6 @@ class SharedLog(Log):
     _backend: SharedBackend
 
     def __init__(self, path: str, opening: Opening, timeout_s: float | None = None) -> None:
-        from kudu_storage.wal.log.shared import SharedBackend
-
         super().__init__(SharedBackend(path, opening, timeout_s))
 
     def __reduce_ex__(self, protocol: Any) -> tuple[Any, ...]:
@@ -754,8 +745,6 @@ class SharedLog(Log):
 
 
 def _serialised(message: Any) -> bytes:
-    from google.protobuf.message import EncodeError
-
     try:
         data = message.SerializeToString()
     except AttributeError:

@@ -2,14 +2,12 @@
 
 A method that has the name of one of `Log` is documented there. All are thread-safe.
 """
-from __future__ import annotations
-
 import contextlib
 import errno
 import os
 import threading
 from collections.abc import Callable, Iterator
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import Any, Protocol
 
 from kudu_storage._native.base.step_lock import Gate
 from kudu_storage._native.base.uninterrupted import uninterrupted
@@ -56,11 +54,12 @@ from kudu_storage.wal.retention import GcPlan, GcResult
 from kudu_storage.wal.segment_list import SegmentList
 from kudu_storage.wal.short_runs import ARCHIVE_PATIENCE_S, OPENINGS_MAX, AnchorRecord
 from kudu_storage.wal.tail_reader import LogFollower
-
-if TYPE_CHECKING:
-    from kudu_storage.wal.archive_port import ArchivePort
-    from kudu_storage.wal.scrub_options import RunningScrub
-    from kudu_storage.wal.shared.positions import SharedPositions
+lazy from kudu_storage.background.deferred_logging import get_logger
+lazy from kudu_storage.wal.archive.omitted import OmittedArchive
+lazy from kudu_storage.wal.archive_port import ArchivePort
+lazy from kudu_storage.wal.auto_gc import start_auto_gc
+lazy from kudu_storage.wal.scrub_options import RunningScrub
+lazy from kudu_storage.wal.shared.positions import SharedPositions
 
 
 class Overridable(Protocol):
@@ -481,8 +480,6 @@ class WritableBackend(FileBackend):
                 return collector.collect(segments, self._end_index(state, segments), self._closed_segments)
 
     def _start_auto_gc(self) -> None:
-        from kudu_storage.wal.auto_gc import start_auto_gc  # It imports logging, which other logs do without.
-
         try:
             self.record_anchors()
             self.run_overdue_gc()
@@ -555,8 +552,6 @@ def omitted_archive(directory: LogDirectory) -> ArchivePort | None:
     """Return what stands in for the archive of a log that is opened without one, if it remembers any."""
     if not exists(os.path.join(directory.path, ARCHIVE_RECORD)):
         return None
-    from kudu_storage.wal.archive.omitted import OmittedArchive
-
     return OmittedArchive(directory)
 
 
@@ -569,8 +564,6 @@ def log_loss(writer: LogWriter) -> None:
 
 
 def _warn(text: str) -> None:
-    from kudu_storage.background.deferred_logging import get_logger  # A log starts faster without logging.
-
     get_logger("kudu_storage.wal.log").warning("%s", text)
 
 

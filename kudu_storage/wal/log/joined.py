@@ -1,6 +1,4 @@
 """One process's part of a shared log: its writer, anchors and consumers take the other processes into account."""
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import errno
@@ -43,6 +41,7 @@ from kudu_storage.wal.shared.layout import Cell, Lock
 from kudu_storage.wal.shared.locks import holder_of
 from kudu_storage.wal.shared.reading import SharedFollower, SharedReading
 from kudu_storage.wal.tail_reader import LogFollower
+lazy from kudu_storage.wal.shared.archive import SharedLogArchive
 
 _log = get_logger(__name__)
 
@@ -295,8 +294,6 @@ def _new_writer(files: SharedFiles, opening: Opening) -> SharedWriter:
 def _archive_of(files: SharedFiles, opening: Opening, writer: SharedWriter) -> ArchivePort | None:
     if files.settings.archive is None:
         return omitted_archive(files.directory)
-    from kudu_storage.wal.shared.archive import SharedLogArchive
-
     return SharedLogArchive(files, opening.options, writer)
 
 

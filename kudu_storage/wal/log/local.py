@@ -1,13 +1,11 @@
 """The backend of a log that one process has locked for writing."""
-from __future__ import annotations
-
 import _thread
 import contextlib
 import dataclasses
 import errno
 import os
 import weakref
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from kudu_storage._native.base.uninterrupted import uninterrupted
 from kudu_storage._native.wal.truncations import Truncations
@@ -38,9 +36,8 @@ from kudu_storage.wal.options import (
 )
 from kudu_storage.wal.segment_header import SegmentHeader
 from kudu_storage.wal.segment_writers import SegmentWriter
-
-if TYPE_CHECKING:
-    from kudu_storage.wal.archive_port import ArchivePort
+lazy from kudu_storage.wal.archive.log_archive import LogArchive
+lazy from kudu_storage.wal.archive_port import ArchivePort
 
 _TRUNCATION_DESCRIPTORS: Final = 4
 
@@ -220,8 +217,6 @@ def _archive_of(options: LogOptions, directory: LogDirectory, header: SegmentHea
                 writer: LogWriter) -> ArchivePort | None:
     if options.archive is None:
         return omitted_archive(directory)
-    from kudu_storage.wal.archive.log_archive import LogArchive
-
     return LogArchive(options.archive, directory, header.tablet_id.decode("ascii", "replace"), writer,
                       is_synced=options.durability != OS)
 

@@ -6,8 +6,6 @@ N3  A segment that is no longer the same file, or was rewritten at the view's en
     or truncated, and a reader gets the matching error. An iterator still returns what it has already read.
 N4  An iterator keeps the view that it began with, and its files. It outlasts refresh() and close().
 """
-from __future__ import annotations
-
 import _thread
 import os
 from functools import partial

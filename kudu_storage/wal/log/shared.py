@@ -1,6 +1,4 @@
 """The backend of `Log.open(shared=True)`. It passes each call to this process's part, and joins again after a fork."""
-from __future__ import annotations
-
 import _thread
 import contextlib
 import dataclasses

@@ -3,8 +3,6 @@
 I1  A scrub pins nothing. An error counts only if the store needed the same bytes before and after the read.
 I2  A shortage of descriptors or memory says nothing about a file. It interrupts the pass.
 """
-from __future__ import annotations
-
 import copy
 import os
 from collections.abc import Callable, Iterable

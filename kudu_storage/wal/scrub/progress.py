@@ -4,8 +4,6 @@ The first line has a CRC-32 as eight hexadecimal digits, and then `Progress` as 
 and never synced, because losing it only starts a new pass. The checksum begins with the file's inode number, so that a
 copy of the store does not count as scrubbed.
 """
-from __future__ import annotations
-
 import json
 import os
 import zlib

@@ -1,6 +1,4 @@
 """Reads files from the disk at a limited rate, so that a verifier then sees the disk's bytes. Does blocking I/O."""
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Callable

@@ -1,6 +1,4 @@
 """The closed segments of an open log, as items of a scrub. The log says which must exist, not its directory."""
-from __future__ import annotations
-
 import contextlib
 import os
 from collections import deque

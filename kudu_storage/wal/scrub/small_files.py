@@ -1,6 +1,4 @@
 """The files beside a log's segments, for a scrub. They have a few KiB, so no rate applies to them."""
-from __future__ import annotations
-
 import contextlib
 import os
 

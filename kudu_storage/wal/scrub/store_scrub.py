@@ -6,8 +6,6 @@ S3  Of the processes that share a log, the one that has locked the progress file
 S4  A pass is complete once each item that it listed was verified, was found to be bad, or is no longer needed.
 S5  A problem is reported until its item is intact again or no longer needed, also after a restart.
 """
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import math

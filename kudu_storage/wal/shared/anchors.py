@@ -5,8 +5,6 @@ least one of them sees the other, and neither needs a lock in the usual case.
 
 The floor only announces a log GC, which may be killed before it removes anything. The log's first index decides.
 """
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import os

@@ -3,8 +3,6 @@
 It writes what no caller waits for, and tells event loops of the entries of other processes, both without the GIL. It
 also does what the native writer cannot: it recovers the log, and adopts its settings.
 """
-from __future__ import annotations
-
 import contextlib
 import errno
 from typing import Final

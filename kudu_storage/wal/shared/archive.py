@@ -4,8 +4,6 @@ A process keeps that turn until it fails or closes the log, because the next one
 Of the processes that can archive, the last to leave archives the rest. Each gives up its share of the lock ARCHIVERS
 before it looks for others, so at least one finds itself the last.
 """
-from __future__ import annotations
-
 import contextlib
 import copy
 import fcntl

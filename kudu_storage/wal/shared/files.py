@@ -4,8 +4,6 @@ J1  The first process to join finds no other. It trusts nothing in the lock file
 J2  Whatever went wrong, a death within a write or a failed sync, the remedy is the recovery that opening runs.
 J3  Recovery and truncation hold the locks RETENTION and TAIL, and rewrite the page as the files then are.
 """
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import errno

@@ -9,8 +9,6 @@ Locks on the file's first bytes guard the log (`Lock`). A process shows that it 
 directory that has its record's number, which also tells of processes whose lock file has been removed. Locks far
 beyond the file's end show the retention policies (policy_locks.py).
 """
-from __future__ import annotations
-
 import enum
 from typing import Final
 

@@ -4,8 +4,6 @@ L1  The kernel releases the locks of a process that dies. No lock is broken by a
 L2  A thread that waits holds none of the locks that it asks for, so a wait delays nothing else.
 L3  A wait can be interrupted or given up. It ends after the deadline of `limited()`, or logs what it waits for.
 """
-from __future__ import annotations
-
 import _thread
 import contextlib
 import fcntl

@@ -1,6 +1,4 @@
 """Maps a shared log's lock file. A store to the mapping raises SIGBUS if the file system has no space for it."""
-from __future__ import annotations
-
 import os
 from typing import Final
 

@@ -1,6 +1,4 @@
 """The processes that have a shared log open. Each has a numbered record in the lock file (layout.py)."""
-from __future__ import annotations
-
 import fcntl
 import os
 import secrets

@@ -3,8 +3,6 @@
 A process shows a limit by locking the byte of the lock file that lies so far into the limit's range. That needs no disk
 space, and ends with the process.
 """
-from __future__ import annotations
-
 import fcntl
 import math
 from typing import Final

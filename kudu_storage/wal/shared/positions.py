@@ -2,8 +2,6 @@
 
 The invariants are those of wal/consumer_positions.py. The holder of a consumer's turn is the only one that commits.
 """
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable
 

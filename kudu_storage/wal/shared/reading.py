@@ -2,8 +2,6 @@
 
 A reader takes no lock. It notes the page's version, and tries again if it meets an error and the version has changed.
 """
-from __future__ import annotations
-
 import functools
 from collections.abc import Callable
 from contextlib import AbstractContextManager, suppress

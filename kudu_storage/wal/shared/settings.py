@@ -1,6 +1,4 @@
 """What the processes of a shared log must agree on. It is JSON in the lock file, and is encrypted if the log is."""
-from __future__ import annotations
-
 import dataclasses
 import json
 import os

@@ -9,8 +9,6 @@ The entries before any corruption are printed before the error is raised. As in 
 applies until an ALTER_SCHEMA operation is read, whether or not that was committed. May not touch: anything but the
 segment, read-only, and `out`.
 """
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Callable, Iterator

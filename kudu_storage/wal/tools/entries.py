@@ -3,10 +3,10 @@ it.
 
 kudu_storage.wal.reader classifies corruption; this module only decodes batches. May not touch: rows in stores.
 """
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any, Final
+
+lazy from google.protobuf.message import DecodeError
 
 from kudu_storage.errors import BadFormat, CorruptionError, Unsupported
 from kudu_storage.protos import pb
@@ -47,8 +47,6 @@ def segment_entries(segment: Segment) -> Iterator[pb.LogEntryPB]:
 
 def parse_entry_batch(data: bytes) -> pb.LogEntryBatchPB | None:
     """Return the entries of a batch, or None if it is not a valid LogEntryBatchPB."""
-    from google.protobuf.message import DecodeError
-
     batch = pb.LogEntryBatchPB()
     try:
         batch.ParseFromString(data)

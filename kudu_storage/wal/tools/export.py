@@ -20,8 +20,6 @@ plain_entries.py, and a log that has nothing else gets no columns of a table.
 The log is read twice, because a COMMIT follows its operation; one small value for each operation is kept in between.
 May not touch: anything but the segments and `out`. pyarrow is imported only for its two formats.
 """
-from __future__ import annotations
-
 import bisect
 import codecs
 import json
@@ -31,6 +29,8 @@ from contextlib import nullcontext, suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any, BinaryIO, Final, Literal, NamedTuple
+
+lazy import pyarrow.parquet as pq
 
 from kudu_storage._native.columns import text as row_text
 from kudu_storage._native.columns.block import ColumnBlock
@@ -382,8 +382,6 @@ def _write_arrow(out: BinaryIO, names: dict[int, str], columns: dict[int, Column
 def _write_parquet(out: BinaryIO, names: dict[int, str], columns: dict[int, ColumnSchema],
                    rows: Iterable[ExportRow]) -> None:
     pa = _pyarrow()
-    import pyarrow.parquet as pq
-
     schema = _arrow_schema(pa, names, columns)
     with pq.ParquetWriter(out, schema) as writer:
         for batch in _record_batches(pa, schema, names, columns, rows):

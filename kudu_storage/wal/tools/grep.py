@@ -3,8 +3,6 @@
 It makes one pass, so the first match appears at once. Operations match regardless of their outcome, including those
 that a later term replaced and those without a COMMIT. May not touch: anything but the segments.
 """
-from __future__ import annotations
-
 import os
 from collections import Counter
 from collections.abc import Iterator, Sequence

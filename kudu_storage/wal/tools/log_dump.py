@@ -4,8 +4,6 @@ A segment without a footer gets the one that Kudu rebuilds in memory when it ope
 if a segment is corrupt or missing; this one prints what it can read and returns the problems. May not touch: anything
 but the segments, read-only, and `out`.
 """
-from __future__ import annotations
-
 import os
 from typing import BinaryIO, TextIO
 

@@ -1,6 +1,4 @@
 """Notices that an encrypted store has lost the file with its wrapped key, and finds that file in a copy. Read-only."""
-from __future__ import annotations
-
 import contextlib
 import itertools
 from collections.abc import Sequence

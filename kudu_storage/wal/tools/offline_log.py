@@ -8,8 +8,6 @@ O4  A second file with a segment's number, and a segment of another tablet, are 
 
 Without a manifest, a missing first or last segment cannot be noticed: the rest is a valid log.
 """
-from __future__ import annotations
-
 import os
 from collections import deque
 from collections.abc import Iterator
@@ -50,7 +48,7 @@ class LogEntry(NamedTuple):
     """
 
     segment: Segment
-    message: pb.LogEntryPB
+    message: "pb.LogEntryPB"
     place: int
     after: Break | None
 

@@ -5,8 +5,6 @@
     payload            the bytes that the program appended, or that its state machine receives
     payload_encoding   only in text formats: "text" for UTF-8 without NUL, otherwise "base64"
 """
-from __future__ import annotations
-
 import base64
 import struct
 from typing import Final

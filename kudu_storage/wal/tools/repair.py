@@ -10,8 +10,6 @@ P3  All files and their names are durable when repair() returns. Until then, the
     that does not exist, so that nothing takes an interrupted repair for a log. The next repair replaces it.
 P4  A shortened log records how far it had reached, so that a replica does not vote with less (R17).
 """
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import os

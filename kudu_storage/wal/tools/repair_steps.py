@@ -6,8 +6,6 @@ I2  Segments change newest first, and the manifest last. So the oldest hole clos
     still refused, or has its final segments.
 I3  A log has no gap, so it keeps either the entries before its first hole or those after its last one.
 """
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import os

@@ -1,8 +1,6 @@
 """Statistics of a log: entries by type, sizes, compression and rate. Read-only. Corruption ends a segment and is
 reported.
 """
-from __future__ import annotations
-
 import os
 from dataclasses import dataclass, field
 from typing import Any

@@ -5,8 +5,6 @@ T1  A batch is returned once, in order, and only when complete. What looks torn 
 T2  The reader leaves a segment only after the next segment has begun and a last read found nothing more.
 T3  Each problem is reported once, and reading continues after it.
 """
-from __future__ import annotations
-
 import os
 from collections import Counter
 from collections.abc import Callable, Iterator

@@ -4,8 +4,6 @@ Invariants:
 V1  Every segment file in the directory gets exactly one report, whatever is wrong with it.
 V2  The entries counted are those that Kudu's reader would return before it stops.
 """
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from dataclasses import dataclass

@@ -10,8 +10,6 @@ H3  A segment that cannot be read fits any neighbour. A rebuild checks each segm
 H4  Release 0.5.0 may continue a timeline whose last segment the log has truncated since (history/segments.V6). So two
     branches can share a segment, and yet differ in an earlier one, which is then the last of its writer.
 """
-from __future__ import annotations
-
 import contextlib
 import itertools
 import math

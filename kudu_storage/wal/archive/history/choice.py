@@ -1,6 +1,4 @@
 """The file `chosen` of a timeline, with which the user has settled a fork in its favour. Pure."""
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from kudu_storage.fs.files.checked_json import decode_checked, encode_checked

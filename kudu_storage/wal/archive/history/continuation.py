@@ -1,6 +1,4 @@
 """Opens an archive for reading, and continues a backup's log with it."""
-from __future__ import annotations
-
 import contextlib
 import os
 import shutil

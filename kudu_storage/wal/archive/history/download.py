@@ -1,6 +1,4 @@
 """Downloads archived segments for a tool that reads local files."""
-from __future__ import annotations
-
 import contextlib
 import os
 from bisect import bisect_left

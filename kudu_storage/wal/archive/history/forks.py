@@ -10,8 +10,6 @@ F4  A newer branch that does not continue the backup may be the same log after a
 F5  After a truncation, a new timeline gets all retained segments again. Until it has all operations that were kept,
     the log before the truncation is the latest that the archive has, though not its end.
 """
-from __future__ import annotations
-
 import itertools
 import math
 from collections.abc import Sequence

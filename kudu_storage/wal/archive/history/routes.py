@@ -1,6 +1,4 @@
 """Finds the segments of one branch that continue a backup, from no more than the record of where the backup ends."""
-from __future__ import annotations
-
 import enum
 import itertools
 from dataclasses import dataclass, field, replace

@@ -14,8 +14,6 @@ V6  Release 0.5.0 can delete a segment that it has truncated without archiving i
     Raft repeats indexes too, in a later term, and what it replaces counts at no time. So a later term shows a
     truncation only at a new writer's first plain entry.
 """
-from __future__ import annotations
-
 import contextlib
 import os
 from dataclasses import dataclass, field, replace

@@ -1,6 +1,4 @@
 """Reads one directory of segments. A remote one is downloaded file by file, and only as far as needed."""
-from __future__ import annotations
-
 import contextlib
 import os
 import shutil
