@@ -42,7 +42,7 @@ def nan_filters(schema: Schema, serialized: Sequence[bytes]) -> list[Predicate]:
     """Return a predicate that only NaN fails for each ColumnPredicatePB that compares a floating-point column."""
     compared = {message.column for message in map(pb.ColumnPredicatePB.FromString, serialized)
                 if message.WhichOneof("predicate") in ("equality", "range", "in_list")}
-    return [Predicate(column.name, "ge", (struct.pack("<f" if column.type.name == "FLOAT" else "<d", -math.inf),))
+    return [Predicate(column.name, "ge", (_least_float(column),))
             for column in schema if column.name in compared and column.type.name in ("FLOAT", "DOUBLE")]
 
 
@@ -63,12 +63,18 @@ def _put_range(column: ColumnSchema, kind: str, cell: bytes, message: pb.ColumnP
     if bound is None:                   # above or up to the greatest value: no row, or each that has one
         if kind == "gt":
             message.in_list.SetInParent()
+        elif column.type.name in ("FLOAT", "DOUBLE"):       # NaN is not null either.
+            message.range.lower = _least_float(column)
         else:
             message.is_not_null.SetInParent()
     elif kind in ("ge", "gt"):
         message.range.lower = bound
     else:
         message.range.upper = bound
+
+
+def _least_float(column: ColumnSchema) -> bytes:
+    return struct.pack("<f" if column.type.name == "FLOAT" else "<d", -math.inf)
 
 
 def _is_nan(column: ColumnSchema, cell: bytes) -> bool:
