@@ -135,6 +135,7 @@ class Session(NewOperations[WriteOperation]):
         self._requeue_count = self._drop_count = 0      # Each is raised before the queues change (N4).
         self._rejected = RejectedRows(error_limit)
         self._failure: KuduStorageError | None = None   # of a flush in the background
+        self._has_raised = False                        # A call has raised the last failure to write.
         self._timer: Timer | None = None
         self._closed = False
         self._mode = _mode(flush_mode)
@@ -457,6 +458,8 @@ class Session(NewOperations[WriteOperation]):
             return
         if not (self._leader.rows.is_of_this_process and self.has_news):
             note_closed(self)
+        elif self._has_raised and self._earlier is not None:        # The program has given these operations up.
+            self.leave(flush=False, why=_DROPPED)
         elif self._leader.rows.closed:
             if not self.leave(flush=False, why=_DROPPED):
                 fail_exit()
@@ -531,6 +534,7 @@ class Session(NewOperations[WriteOperation]):
         try:
             yield
         except BaseException:
+            self._has_raised = False
             if self._earlier is None:
                 self._earlier = [batch for other in open_sessions(self._leader.rows) if other is not self
                                  for batch in other.pending_batches()]
@@ -538,6 +542,7 @@ class Session(NewOperations[WriteOperation]):
             raise
 
     def _note_reported(self, error: KuduStorageError) -> None:
+        self._has_raised = True
         for sent in tuple(self._sent):
             sent.is_reported |= sent.operation.error is error
 

@@ -131,6 +131,23 @@ def test_closing_writes_what_a_dropped_session_could_not(tmp_path: Path) -> None
     assert rows_of(tmp_path / "t") == 2
 
 
+@pytest.mark.parametrize("mode", ["manual", "sync"])
+def test_a_session_that_is_dropped_after_its_failure_was_raised_writes_nothing(tmp_path: Path, mode: str) -> None:
+    disk = RecordingDisk()
+    with Tablet.create(tmp_path / "t", schema(), disk=disk, maintenance="manual") as tablet:
+        tablet.insert({"id": 0})
+        tablet.log.flush()
+        session = tablet.new_session(mode)
+        disk.fail("write", 1, errno.ENOSPC, onwards=True)
+        with contextlib.suppress(NoSpace):
+            session.apply(tablet.new_insert({"id": 1}))
+            session.flush()
+        disk.fail("write", 0, 0)
+        del session
+        gc.collect()
+    assert rows_of(tmp_path / "t") == 1
+
+
 def with_a_refused_row(tablet: Tablet) -> Session:
     """A session whose refused row was reported in the background, and that no call was told of."""
     session = tablet.new_session("background")
