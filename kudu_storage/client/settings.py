@@ -21,7 +21,11 @@ class ClientSettings:
     trusted_certificates: tuple[str | bytes, ...]
     has_jwt: bool
     strict_values: bool | None = None
-    tls: "Tls | None" = None
+    tls: "(Tls | None)" = None
+
+    def __getattr__(self, name: str) -> None:
+        if name not in ("strict_values", "tls"):        # The pickles that earlier releases have stored lack these.
+            raise AttributeError(name)
 
     def shared_client(self) -> Client:
         """Return a client with these settings, the same one while it is in use. Raises KuduBadStatus."""

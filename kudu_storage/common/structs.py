@@ -90,5 +90,9 @@ def _state(self: Any) -> list[object]:
 
 
 def _restore(self: Any, state: list[object]) -> None:
-    for one, value in zip(fields(self), state, strict=True):
-        object.__setattr__(self, one.name, value)
+    """A stored pickle lacks the fields that were added since. They get their defaults."""
+    for position, one in enumerate(fields(self)):
+        if position < len(state):
+            object.__setattr__(self, one.name, state[position])
+        elif one.default is not MISSING:
+            object.__setattr__(self, one.name, one.default)

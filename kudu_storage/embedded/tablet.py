@@ -350,7 +350,7 @@ class Tablet(BlockingTable[Scanner, WriteOperation], Scannable):
         """Do nothing, because the backend has the finalizer. A subclass's finalizer may call this one."""
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return _unpickled, self._backend.arguments_to_pickle()
+        return unpickled, self._backend.arguments_to_pickle()
 
     def __repr__(self) -> str:
         return repr(self._backend)
@@ -760,7 +760,7 @@ class TableAlterer(SchemaAlterer):
         return self._tablet
 
 
-def _unpickled(*arguments: Any) -> Tablet:
+def unpickled(*arguments: Any) -> Tablet:
     """Open a shared tablet from its pickle."""
     return Tablet(SharedTabletBackend(*arguments))
 

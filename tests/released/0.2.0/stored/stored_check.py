@@ -217,8 +217,8 @@ def _compare_tablet(t: Any, table: dict[str, Any], where: str, diff: Differences
     diff.same(f"{where}: number of rows", len(table["rows"]), t.count())
     diff.same(f"{where}: checksum", table["checksum"], t.checksum())
     diff.same(f"{where}: row", table["rows"], plain_rows(t.scanner().ordered()))
-    for position, wanted in table["positions"]:
-        diff.same(f"{where}: a scan that goes on, row", wanted, plain_rows(t.scanner().resume(position)))
+    for position, _ in table["positions"]:
+        require_refused(t.scanner(), position, diff)
     rows = t.scanner().ordered().read_all_tuples()
     keys = [position for position, c in enumerate(t.schema.columns) if c.is_key]
     found = t.get_many([[row[p] for p in keys] for row in rows[::7]])
@@ -516,6 +516,16 @@ def check(name: str) -> int | None:
     finally:
         shutil.rmtree(folder, ignore_errors=True)
     return diff.count
+
+
+def require_refused(scanner: Any, position: str, diff: Differences) -> None:
+    """A position of a release before 0.8.0 is not signed, so it may have been edited."""
+    try:
+        scanner.resume(position)
+    except Exception as error:
+        diff.same("the refusal of a stored scan position", True, "release before 0.8.0" in str(error))
+    else:
+        diff.add("a scan position without a signature is accepted")
 
 
 def main() -> int:

@@ -234,9 +234,8 @@ def _compare_history(tablet: Any, old: dict[str, Any], where: str, diff: Differe
     for at, error in old.get("refused_snapshots", {}).items():
         require_error(error, lambda: tablet.scanner().set_snapshot(int(at)).read_all_tuples(),
                       f"{where}: a scan of collected history", diff)
-    for position, wanted in old.get("descending", ()):
-        diff.same(f"{where}: a descending scan that resumes, row", wanted,
-                  earlier.plain_rows(tablet.scanner().ordered(descending=True).resume(position)))
+    for position, _ in old.get("descending", ()):
+        earlier.require_refused(tablet.scanner().ordered(descending=True), position, diff)
 
 
 def compare_checkpoints(table: Any, old: dict[str, Any], where: str, diff: Differences) -> None:

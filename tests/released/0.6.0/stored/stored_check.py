@@ -252,8 +252,7 @@ def check_objects(folder: Path, truth: dict[str, Any], diff: Differences) -> Non
                 diff.same(f"{name}: {turn}line", old["contents"], contents(table))
                 diff.same(f"{name}: {turn}object", wanted, table.scan().ordered().to_objects(kind))
                 diff.same(f"{name}: {turn}object by key", wanted, [table.get_object(kind, one) for one in wanted])
-                diff.same(f"{name}: {turn}object of the next page", wanted[5:],
-                          table.scan().ordered().resume(old["position"]).to_objects(kind))
+                earlier.require_refused(table.scan().ordered(), old["position"], diff)
                 table.upsert_many(wanted)
             if name == "orders":
                 diff.same("orders: found by a dict", 1, table.scan(table["extra"] == wanted[0].extra).count())
