@@ -26,8 +26,8 @@ _log = logging.getLogger(__name__)
 class Check:
     """The check of the backups under `root`. With `max_age_s`, a table's newest backup must not be older."""
 
-    root: "Location"
-    keys: "Keys"
+    root: "(Location)"
+    keys: "(Keys)"
     margin_s: float
     max_age_s: float | None
     timeout_s: float

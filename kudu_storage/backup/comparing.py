@@ -53,7 +53,7 @@ class Comparison:
 class _Side:
     """One of the tables, and the hybrid time at which it is read."""
 
-    client: "Client"
+    client: "(Client)"
     snapshot: Snapshot
     timestamp: int
 

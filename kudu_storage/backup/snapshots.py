@@ -35,7 +35,7 @@ _log = logging.getLogger(__name__)
 class Snapshot:
     """A table at one time."""
 
-    cluster: "Cluster"
+    cluster: "(Cluster)"
     definition: Definition
     schema_version: int         # read before the definition
     tablets: "Sequence[Tablet]"

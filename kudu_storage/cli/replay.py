@@ -161,9 +161,9 @@ class _Run:
     quiet: bool
     has_data_dirs: bool
     err: bool
-    blocks: "BlockManager | None" = None
-    archive: "Archive | None" = None
-    rebuilding: "Rebuilding | None" = None
+    blocks: "(BlockManager | None)" = None
+    archive: "(Archive | None)" = None
+    rebuilding: "(Rebuilding | None)" = None
     has_refused: bool = False
     _line: ProgressLine | None = None
 

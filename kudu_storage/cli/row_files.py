@@ -34,7 +34,7 @@ class RowFile:
     """A validated destination for rows. `path` is None for standard output."""
 
     path: Path | None
-    format: "Format"
+    format: "(Format)"
     raw_text: bool = False
     byte_order_mark: bool = False
     strings_as_binary: bool = False

@@ -110,10 +110,10 @@ class ReplayOptions:
     progress: Progress | None = None
     history_seconds: int | None = None
     with_checksum: bool = True
-    continuation: "Continuation | None" = None
+    continuation: "(Continuation | None)" = None
     allow_short_log: bool = False
     stops_at: bool = False
-    scratch: "ScratchSpace | None" = None
+    scratch: "(ScratchSpace | None)" = None
 
     def __post_init__(self) -> None:
         if self.include_pending and self.exclude_pending:

@@ -53,7 +53,7 @@ class ReadReplica:
     rowsets: "Sequence[DiskRowSet] | None"
     live: Sequence[LiveRows]
     report: ReplayReport
-    spill: "Spill | None"
+    spill: "(Spill | None)"
 
     @property
     def rowsets_to_scan(self) -> Sequence[DiskRowSet] | None:

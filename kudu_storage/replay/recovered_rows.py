@@ -81,8 +81,8 @@ class RecoveredRows:
     transactions: "Mapping[int, pb.TxnMetadataPB]" = field(default_factory=dict)
     # What ALTERs have set, if the log has some that the superblock lacks.
     table_name: str | None = None
-    extra_config: "pb.TableExtraConfigPB | None" = None
-    spill: "Spill | None" = None
+    extra_config: "(pb.TableExtraConfigPB | None)" = None
+    spill: "(Spill | None)" = None
 
 
 @struct(frozen=True)

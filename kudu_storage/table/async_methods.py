@@ -337,7 +337,7 @@ class AsyncTableMethods[Scanner: AsyncScannerProtocol](AsyncRowWrites[Scanner]):
     def _summarized(self, data: Any, op: str, on_error: OnError, timeout: Duration | None,
                     error_limit: int) -> Coroutine[Any, Any, Any]:
         async def write() -> Any:
-            return summary(await self._apply_arrow(data, op, on_error, timeout, error_limit, {}), on_error)
+            return summary(await self._apply_arrow(data, op, on_error, timeout, error_limit), on_error)
 
         async def call_override() -> Any:
             report = await self.apply_arrow(data, op, on_error=on_error, timeout=timeout, error_limit=error_limit)

@@ -11,7 +11,7 @@ from kudu_storage._native.base.lock_file import LockFile
 from kudu_storage.common import arguments
 from kudu_storage.errors import DiskError, InvalidArgument, KuduStorageError, LogLocked, NotFound
 from kudu_storage.fs.files.byte_locks import is_locked
-from kudu_storage.fs.files.layout import WALS
+from kudu_storage.fs.files.layout import INSTANCE, WALS
 from kudu_storage.fs.files.presence import status_of
 from kudu_storage.fs.files.rights import Rights, disk_for_owner_of, is_open_to_others
 from kudu_storage.fs.files.server_keys import DirectoryKey
@@ -118,8 +118,12 @@ def _is_exposed(directory: str) -> bool:
 
 def require_log(directory: str, create: bool) -> None:
     """Raise NotFound if the directory holds no log, unless one is to be created. Raises DiskError."""
-    if not create and not os.path.exists(os.path.join(directory, LOCK_NAME)) and not list_segments(directory):
-        raise no_log(directory, "create=True to create a log")
+    if not os.path.exists(os.path.join(directory, LOCK_NAME)) and not list_segments(directory):
+        if not create:
+            raise no_log(directory, "create=True to create a log")
+        if os.path.exists(os.path.join(directory, INSTANCE)):
+            raise InvalidArgument("the directory belongs to tablets or a replica, and cannot be a log too",
+                                  path=directory, advice="a directory of its own")
 
 
 def _lock(directory: str, create: bool, disk: Disk, kind: int) -> LockFile:

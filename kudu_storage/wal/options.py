@@ -42,8 +42,8 @@ class LogOptions:
     retention: RetentionPolicy
     auto_gc: bool = False
     waits_for_room: bool = False
-    archive: "ArchiveOptions | None" = None
-    scrub: "ScrubOptions | None" = None
+    archive: "(ArchiveOptions | None)" = None
+    scrub: "(ScrubOptions | None)" = None
     zero_ahead: bool = True
 
     @property

@@ -186,12 +186,9 @@ async def test_on_error_selects_whether_rejected_rows_of_a_frame_are_raised(tabl
     report = await table.insert_arrow(frame(2, 3, 4), on_error="collect", error_limit=1)
     assert (report.rows, report.refused, len(report.errors)) == (1, 2, 1)
     assert await table.delete_arrow(frame(4).select(["id"])) == 1
-    for name in ("op", "kind"):
-        assert (await table.apply_arrow(frame(9), **{name: "update"}, on_error="collect")).refused == 1
+    assert (await table.apply_arrow(frame(9), op="update", on_error="collect")).refused == 1
     with pytest.raises(InvalidArgument, match="on_error"):
         await table.upsert_arrow(frame(5), on_error="ignore")
-    with pytest.raises(TypeError, match="kind"):
-        await table.apply_arrow(frame(5), "insert", kind="delete")
     assert [key for key, *_ in await table.rows()] == [1, 2, 3]
 
 

@@ -111,7 +111,7 @@ def test_what_kudus_metadata_cannot_say_is_restored_too(cluster, client, tmp_pat
         succeeds("table", "set_extra_config", cluster.master_addresses, table.name, f"kudu.table.{name}", value)
     assert table.upsert_arrow(as_scanned(
         table.schema, id=[7, 8], v=[b"\xff is not UTF-8", b""], t=[-2**63, 2**63 - 1],
-        day=[datetime.date(1582, 10, 5), datetime.date(1582, 10, 14)])).refused == 0
+        day=[datetime.date(1582, 10, 5), datetime.date(1582, 10, 14)])) == 2
     backup_table(table, tmp_path)
     write(table, "delete", {"id": 1})
     write(table, "insert", {"id": 1, "w": "another immutable value"})

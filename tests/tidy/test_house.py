@@ -57,7 +57,7 @@ def test_each_module_says_what_it_is_for() -> None:
 
 
 def test_no_field_of_a_dataclass_runs_a_lazy_import() -> None:
-    """Dataclasses and named tuples evaluate their annotations when they are defined."""
+    """Dataclasses and named tuples evaluate their annotations, and a dataclass looks up a quoted one's first word."""
     wrong = []
     for path in python_in(*PACKAGES):
         statements = syntax_of(path).body
@@ -66,8 +66,9 @@ def test_no_field_of_a_dataclass_runs_a_lazy_import() -> None:
             "dataclass|struct|NamedTuple", " ".join(map(ast.unparse, node.decorator_list + node.bases)))]
         wrong += [f"{name_of(path)}:{field.lineno}" for node in classes
                   for field in node.body if isinstance(field, ast.AnnAssign)
-                  if lazy & {name.id for name in ast.walk(field.annotation) if isinstance(name, ast.Name)}]
-    assert not wrong, "put these annotations in quotes"
+                  if lazy & {*re.findall(r"^'(\w+)", ast.unparse(field.annotation)),
+                             *(name.id for name in ast.walk(field.annotation) if isinstance(name, ast.Name))}]
+    assert not wrong, 'write these annotations as "(Name)"'
 
 
 def test_no_finalizer_swallows_ctrl_c() -> None:

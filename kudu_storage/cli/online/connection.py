@@ -31,8 +31,8 @@ _ENCRYPTION: Final = ("optional", "required_remote", "required")
 class Connected(NamedTuple):
     """A cluster, and the event loop that runs its work."""
 
-    cluster: "Cluster"
-    loop: "SharedLoop"
+    cluster: "(Cluster)"
+    loop: "(SharedLoop)"
 
     def run[Result](self, work: Coroutine[Any, Any, Result]) -> Result:
         """Run the work and return its result, or raise its exception."""
@@ -54,7 +54,7 @@ class Connection:
     encryption_policy: int = 0
     jwt: str | None = None
     trusted_certificates: tuple[bytes, ...] = ()
-    tls: "Tls | None" = None
+    tls: "(Tls | None)" = None
 
     @contextmanager
     def open(self, masters: tuple[Address, ...], beside: Connected | None = None) -> Iterator[Connected]:

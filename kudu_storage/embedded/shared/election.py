@@ -12,9 +12,8 @@ from kudu_storage.embedded.shared.messages import ERROR, PROTOCOL_VERSION, REQUE
 from kudu_storage.embedded.shared.owner import DirectoryOwner, is_listening
 from kudu_storage.embedded.shared.service import Arguments, OwnerService
 from kudu_storage.embedded.shared.status import owner_pid
-from kudu_storage.errors import DiskError, InvalidArgument, KuduStorageError
+from kudu_storage.errors import DiskError, KuduStorageError
 from kudu_storage.process.process_state import is_stopped
-from kudu_storage.wal.shared.participants import status_of
 
 _POLL_FIRST_S: Final = 0.002        # while another process has the lock, but does not listen yet
 _POLL_MAX_S: Final = 0.05
@@ -60,9 +59,6 @@ class OwnerElection[S: OwnerService]:
                     return connection
                 if self._elect() and may_be_local:
                     return None
-                if self._owner is None and status_of(self._directory).processes:
-                    raise InvalidArgument("another process shares the directory as a log, not as a tablet",
-                                          path=self._directory)
             except KuduStorageError:
                 if time.monotonic() >= until:
                     raise

@@ -53,7 +53,7 @@ class Container:
 
     directory: DataDirectory
     name: str
-    disk: "Disk" = field(repr=False)
+    disk: "(Disk)" = field(repr=False)
     next_offset: int = 0            # where the next block starts
     data_end: int = 0               # size of the data file: what is preallocated
     metadata_end: int = 0

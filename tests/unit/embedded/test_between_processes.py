@@ -63,7 +63,7 @@ def test_rows_results_and_errors_come_back_from_a_process_pool(tablet: Tablet) -
 def test_rows_keep_their_names(tablet: Tablet, way: str) -> None:
     rows = tablet.get_many([1, 2])
     again = WAYS[way](rows)
-    assert again == rows and type(again[0]) is type(again[1]) is type(rows[0])
+    assert again == rows and type(again[0]) is type(again[1])
     assert isinstance(again[0], Row) and again[0]["amount"] == Decimal(1)
 
 

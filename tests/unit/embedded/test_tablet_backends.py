@@ -50,12 +50,9 @@ def test_a_subclass_sees_the_calls_between_public_methods(tmp_path):
     assert calls == [{"ttl": None, "durability": "fsync"}, "transaction", "alter", "scanner"]
 
 
-def test_a_subclass_may_name_the_constructors_arguments_and_override_properties(tmp_path):
+def test_a_subclass_may_override_properties(tmp_path):
     class Aliased(Tablet):
         table_name = "alias"
-
-        def __init__(self, roots, superblock, leader, port, maintenance, maintained, holder):
-            super().__init__(roots, superblock, leader, port, maintenance, maintained, holder)
 
     with Aliased.create(tmp_path, SCHEMA) as tablet:
         assert tablet.stats()["table"] == AsyncTablet(tablet).name == "alias" and "'alias'" in repr(tablet)

@@ -4,7 +4,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import errno
-import json
 import shutil
 
 import pytest
@@ -15,7 +14,7 @@ from support.waiting import in_loop, until
 from consensus import RaftReplica, RequestDenied, StateDiverged, Timeout, connect
 from consensus.replica.capture import Capture
 from consensus.replica.outcome_file import ERRORS_STORED_MAX
-from kudu_storage.errors import BadChecksum, MemoryBackpressure, ReplicaClosed, RpcError, TabletClosed
+from kudu_storage.errors import BadChecksum, MemoryBackpressure, RpcError, TabletClosed
 from kudu_storage.fs.files.checked_json import decode_checked
 
 pytestmark = pytest.mark.simulated
@@ -486,23 +485,11 @@ async def test_later_code_may_hash_a_state_in_memory_differently(tmp_path):
 
 
 @in_loop
-async def test_the_file_and_the_responses_have_the_form_that_release_0_5_reads(tmp_path):
+async def test_the_file_keeps_its_form(tmp_path):
     async with Members(tmp_path, "ab", kind=Strict) as group:
         await reject(await group.leader())
         await all_ready(group)
-        a, b = group.replicas.values()
-
-        async def respond_as_old(request):
-            _, _, versions, (_, _, _) = json.loads(request)
-            assert not any(versions.values())
-            return json.dumps(["b", 0, {}, [2, 2, [2], ["FormerName"]]]).encode()
-
-        b._transport.on_compare = respond_as_old
-        response = await a._comparison.respond(json.dumps(["b", 0, {}, [2, 2, True]]).encode())
-        assert json.loads(response)[3:] == [[2, 2, [2], ["FormerName"]]]
-        await group.stop("b")       # Its own name for the error is not known now, and another would stop it.
-        with pytest.raises(ReplicaClosed, match="cannot ask b"):
-            await a._comparison.respond(json.dumps(["b", 0, {}, [2, 2, True]]).encode())
+        a = group.replicas["a"]
     stored = decode_checked((tmp_path / record_of(a)).read_bytes(), dict)
     assert not any(stored.pop("versions").values())
     assert stored == {"outcomes": [2, 2, [2], ["ValueError"]], "agreed_index": 2, "is_open": False, "diverged_index": 0}

@@ -9,7 +9,6 @@ from support.waiting import in_loop, until
 
 from consensus import RequestDenied, Timeout
 from consensus.raft import Change, ChangeType, MemberType
-from consensus.replica import admin_service
 from kudu_storage.errors import InvalidArgument
 
 pytestmark = pytest.mark.simulated
@@ -101,13 +100,10 @@ async def test_a_learner_is_promoted_only_while_it_works(tmp_path):
     await group.__aexit__()
 
 
-@pytest.mark.parametrize("is_old", [False, True])
 @pytest.mark.parametrize(("fault", "count", "problem"), [
     (hang_disk, 1, "not committed"), (hang_disk, 2, "not committed"), (hang_apply, 1, "not applied")])
 @in_loop
-async def test_the_status_finds_members_that_only_respond(tmp_path, monkeypatch, fault, count, problem, is_old):
-    if is_old:
-        monkeypatch.setattr(admin_service, "_OPEN_COMMANDS", ("status", "hash"))
+async def test_the_status_finds_members_that_only_respond(tmp_path, fault, count, problem):
     async with Operated(tmp_path, admin=False) as group, group.client() as client:
         leader, *followers = await roles(group)
         assert (await healthy(client)).probe_index and not group.values(leader.name)

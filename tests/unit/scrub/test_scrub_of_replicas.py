@@ -27,7 +27,8 @@ async def problems_of(replica):
 @in_loop
 async def test_a_bad_snapshot_is_reported_until_a_newer_one_replaces_it(tmp_path, fault, suffix, key):
     with contextlib.closing(OnSqlite(tmp_path / "db")) as machine:
-        async with Group(tmp_path, "a", wire=True, sm=machine, key=key, segment_size="16KiB", **FAST) as group:
+        async with Group(tmp_path, "a", wire=True, sm=machine, key=key, segment_size="16KiB", repair=False,
+                         **FAST) as group:
             replica = await group.leader()
             for _ in range(4):
                 await replica.propose(os.urandom(12_000))

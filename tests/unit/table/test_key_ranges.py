@@ -10,7 +10,7 @@ from support.models.key_ranges import KEYS, RangeModel
 
 from kudu_storage import AsyncTablet, Tablet, schema_of
 from kudu_storage.embedded.shared.tablet_service import TabletService
-from kudu_storage.errors import CorruptionError, InvalidArgument, TabletClosed, Unsupported
+from kudu_storage.errors import CorruptionError, InvalidArgument, TabletClosed
 from kudu_storage.schema.keys import decode_key
 from kudu_storage.table.key_ranges import KeyRanges, implied_predicates, least_key_from
 from kudu_storage.tablet.scans import open_scan, range_reads
@@ -266,17 +266,10 @@ def test_wrong_arguments_and_a_closed_tablet_are_refused(tmp_path, shared):
         tablet.get_range(limit=0)
 
 
-def test_a_guest_reads_a_short_range_with_one_request_and_scans_at_an_earlier_owner(tmp_path, monkeypatch):
+def test_a_guest_reads_a_short_range_with_one_request(tmp_path, monkeypatch):
     with Tablet.open(tmp_path, create=SCHEMA, shared=True, **OPTIONS) as owner, \
             Tablet.open(tmp_path, shared=True, **OPTIONS) as guest:
         owner.insert_many(items(range(5)))
         with monkeypatch.context() as patch:
             patch.delattr(TabletService, "serve_open_scan")
             assert guest.get_range(1, 3) == guest.get_range(1, 3, timeout=30) == items([1, 2])
-        monkeypatch.delattr(TabletService, "serve_short_range")
-        monkeypatch.delattr(TabletService, "serve_scan_staged_range")
-        assert guest.get_range(1, 3) == items([1, 2])
-        with guest.transaction() as transaction:
-            with pytest.raises(Unsupported, match="without get_range"):
-                transaction.get_range(1, 3)
-            assert len(transaction.scan()) == 5

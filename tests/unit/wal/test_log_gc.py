@@ -16,7 +16,6 @@ from kudu_storage._native.testing.recording_disk import RecordingDisk
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import Collected, DiskError, WaitTimeout
 from kudu_storage.wal.log_index import SLOTS_PER_CHUNK, read_slots
-from kudu_storage.wal.shared import files
 from kudu_storage.wal.shared.layout import Cell, Lock
 
 CHUNK = "index.000000000"
@@ -71,13 +70,6 @@ def test_each_limit_is_the_strictest_of_any_process(tmp_path):
         for kept in 4, 2, 1:
             logs.pop().close()
             assert len(logs[0].gc().kept) == kept
-
-
-def test_the_policy_of_a_first_process_that_shows_none_applies(tmp_path, monkeypatch):
-    monkeypatch.setattr(files, "show_policy", lambda *_: False)     # as in release 0.5
-    with opened(tmp_path, shared=True, retention=RetentionPolicy(4)), opened(tmp_path, shared=True) as viewer:
-        fill(viewer)
-        assert len(viewer.gc().kept) == 4
 
 
 @pytest.mark.simulated

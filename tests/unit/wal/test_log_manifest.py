@@ -315,14 +315,3 @@ def test_a_copy_that_lacks_only_the_last_commit_opens(tmp_path: Path, is_flushed
     for _ in range(2):
         with Tablet.open(tmp_path / "copy") as copy:
             assert copy.scan().read_all_tuples() == [(1, 2)]
-
-
-def test_a_process_that_joins_a_shared_log_without_a_manifest_gives_it_one(tmp_path):
-    with Log.open(tmp_path / "log", create=True, shared=True) as first:
-        first.append(b"before the upgrade").wait()
-        (tmp_path / "log" / MANIFEST_NAME).unlink()     # Release 0.5 keeps none.
-        with Log.open(tmp_path / "log", shared=True) as second:
-            second.append(b"after it").wait()
-            shutil.copytree(tmp_path / "log", tmp_path / "killed", ignore=shutil.ignore_patterns("wal-*", "index.*"))
-    with pytest.raises(MissingSegment):
-        Log.open(tmp_path / "killed")

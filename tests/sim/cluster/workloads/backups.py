@@ -63,7 +63,7 @@ class Chain:
     def _write(self, handle: kudu.Table, call: Call, since: backups.Backup | None) -> backups.Backup:
         rng, counts = self._user.rng, [0]
         options = {"full": since is None, "key": self._key, "timeout": call.draw_timeout_s(rng, 60),
-                   "progress": counts.append}
+                   "progress": counts.append, "allow_plaintext": self._key is None}
         if self._companion is None:
             backup = other = backups.backup_table(handle, self._root, **options)
         else:

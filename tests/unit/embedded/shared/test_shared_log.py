@@ -156,7 +156,7 @@ def test_an_opening_that_does_not_fit_the_others_is_refused(path, first):
         Log.open(path, shared=True, durability="os")
     with pytest.raises(InvalidArgument, match="belongs to tablet"):
         Log.open(path, shared=True, tablet_id="f" * 32)
-    with pytest.raises(InvalidArgument, match="as a log, not as a tablet"):
+    with pytest.raises(InvalidArgument, match="not empty"):
         Tablet.open(path, create=people_schema(), shared=True)
     with pytest.raises(InvalidArgument, match="exclude each other"):
         Log.open(path, shared=True, read_only=True)
@@ -164,7 +164,7 @@ def test_an_opening_that_does_not_fit_the_others_is_refused(path, first):
 
 
 def test_a_shared_tablets_directory_is_refused(path):
-    with Tablet.create(path, people_schema(), shared=True), pytest.raises(InvalidArgument, match="as a tablet, not"):
+    with Tablet.create(path, people_schema(), shared=True), pytest.raises(InvalidArgument, match="to tablets"):
         Log.open(path, create=True, shared=True)
 
 
