@@ -200,6 +200,7 @@ class SqlConnection:
         self._connection.register(view_name, python_object)
         self._shadowed.add(fold(view_name))
         self._database.definitions.csv_reads.pop(fold(view_name), None)
+        self._database.definitions.outside_names.add(fold(view_name))
         if (type(python_object).__module__.partition(".")[0], type(python_object).__name__) not in _FRAMES:
             self._database.definitions.opaque_names.add(fold(view_name))
         return self

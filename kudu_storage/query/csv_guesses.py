@@ -15,10 +15,12 @@ from typing import Any, Final
 
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.process.extras import import_duckdb
-from kudu_storage.query.file_types import FileRead
+from kudu_storage.query.file_types import FileRead, computed_names, csv_reads_in, may_read_text_file, with_changed_reads
 from kudu_storage.query.single_run import is_pipe
-from kudu_storage.query.sql_text import fold, literal, quote, script_of
+from kudu_storage.query.sql_text import SqlStatement, fold, literal, quote, script_of
+from kudu_storage.query.syntax import Query
 from kudu_storage.schema.schema import ColumnSchema
+lazy from kudu_storage.query.connection import SqlConnection
 
 _NUMBER: Final = re.compile(r"[-+]?\d[-\d.,/: ]*")
 _REJECTS: Final = frozenset({"ignore_errors", "store_rejects", "rejects_table"})
@@ -39,6 +41,33 @@ _CELL_DIGITS: Final = _DIGITS.format("{0}")
 _SHORTEST, _PRINTED = (
     f"min({{0}}) FILTER (CASE WHEN len({{0}}) > 15 THEN {_CELL_DIGITS} <> {_DIGITS.format(printed)} END)" for printed in
     (f"{_DOUBLE}::VARCHAR", f"printf('%.' || greatest(len({_CELL_DIGITS}) - 1, 0) || 'e', {_DOUBLE})"))
+
+
+def without_guesses(connection: SqlConnection, statement: SqlStatement, text: str, values: Mapping[str, object],
+                    stored: Collection[ColumnSchema] | None, copies: ExitStack) -> tuple[str, Mapping[str, object]]:
+    """Return the query and its values, with files that are read as G1 to G3 say."""
+    database = connection._database
+    if not may_read_text_file(statement) and not database.definitions.csv_reads_of(statement.words):
+        return text, values
+
+    def values_of(query: str) -> dict[str, object]:
+        return {name: values[name] for name in script_of(query).statements[0].placeholders}
+
+    def fetch(query: str) -> Any:
+        return connection._call(lambda: connection._connection.sql(query, params=values_of(query)).fetchall())
+
+    root, tables = database.definitions.tree_of(text), {*map(fold, connection._scope().tables)}
+    reads = CsvReads(fetch, statement.words, computed_names(root) if root else None, stored, copies,
+                     database.may_spill)
+    if root is None:        # A PIVOT has no tree.
+        fixed = [*database.definitions.csv_reads_of(statement.words - tables), *csv_reads_in(statement)]
+    else:
+        query = Query(root)
+        fixed = database.definitions.csv_reads_of({*query.references, *query.functions} - {*query.ctes, *tables})
+        text = with_changed_reads(text, root, {*tables, *connection._shadowed, *query.ctes}, reads.settled)
+    for read in fixed:
+        reads.check(read)
+    return text, values_of(text)
 
 
 @dataclass(frozen=True, slots=True)

@@ -13,8 +13,10 @@ from kudu_storage.process.extras import import_duckdb
 from kudu_storage.query.ddl import CreateTable, DdlResult, Listing, Statement, parse_ddl
 from kudu_storage.query.ddl.names import find_name
 from kudu_storage.query.ddl.refusals import may_be_refused
+from kudu_storage.query.dml.conversions import without_zone
 from kudu_storage.query.dml.parser import Change, Insert, parse_dml
 from kudu_storage.query.dml.placeholders import combined, values_by_name, with_zones_checked
+from kudu_storage.query.outside_values import places_without_zone
 from kudu_storage.query.rounded_inputs import has_nanoseconds, with_exact_times
 from kudu_storage.query.row_stream import add_outcome
 from kudu_storage.query.row_writer import RowWriter
@@ -128,6 +130,10 @@ class Dispatcher:
         time_zone = self._connection._time_zone()       # the connection takes no other query beside the statement's
 
         def create(schema: Any) -> bool:
+            naive = {place for place, kind in enumerate(schema.types) if getattr(kind, "tz", True) is None}
+            if naive and not exists and (naive := naive & places_without_zone(self._connection, statement, query,
+                                                                              len(schema))):
+                raise without_zone(schema.names[min(naive)])
             results.append(cast(DdlResult, self._catalog.run_ddl(definition, time_zone, schema)))
             return results[0].has_changed and not exists
 

@@ -25,6 +25,7 @@ from kudu_storage.query.estimates import filtered_tables
 from kudu_storage.query.file_types import FileRead, csv_reads_in
 from kudu_storage.query.join_keys import JOIN_KEYS_MAX, JoinKeys, KeyQuery
 from kudu_storage.query.needed_rows import needed_rows
+from kudu_storage.query.outside_values import reads_outside
 from kudu_storage.query.snapshots import Snapshots
 from kudu_storage.query.source import NeededRows, Source
 from kudu_storage.query.sql_text import Kind, SqlStatement, fold, script_of
@@ -70,6 +71,7 @@ class Definitions:
     def __init__(self, root: Any) -> None:
         self.opaque_names = {"query", "query_table"}        # P1; a name stays after DROP
         self.may_have_settings = False    # Another dialect, order or collation rules out push-down (P2).
+        self.outside_names: set[str] = set()        # of those that may have values of frames, files or parameters
         self.csv_reads: dict[str, list[FileRead]] = {}      # the files of views, macros and DuckDB's tables, by name
         self._fruitless: dict[int, float] = {}              # by the hash of a key query: when it may run again
         self.text_of = functools.lru_cache(_QUERIES_KEPT)(functools.partial(_text_of, root))
@@ -93,8 +95,11 @@ class Definitions:
         if statement.tokens[0].word == "alter" and "rename" in statement.words:
             self.opaque_names.add(fold(statement.tokens[-1].text))
         for write in statement.writes:
+            name = fold(write.target[-1])
+            if write.verb == "copy" or statement.placeholders or reads_outside(statement, self.outside_names):
+                self.outside_names.add(name)
             if write.verb in ("create", "drop"):
-                self.csv_reads.pop(name := fold(write.target[-1]), None)
+                self.csv_reads.pop(name, None)
                 if write.verb == "create" and (reads := [
                         *(read for read in csv_reads_in(statement)
                           if not script_of(read.sql()).statements[0].placeholders),

@@ -61,7 +61,8 @@ def rows_of_query(reader: Any, columns: Mapping[int, ColumnSchema], given: Colle
     arrow = import_pyarrow()
 
     def converted(arrays: Sequence[Any]) -> list[Any]:
-        return [arrays[place] if place in given else converter.convert(arrays[place], column)
+        return [arrays[place] if place in given else
+                converter.convert(arrays[place], column, converter.needs_zone(column, place))
                 for place, column in columns.items()]
 
     empty = converted([arrow.nulls(0, kind) for kind in reader.schema.types])
@@ -75,13 +76,15 @@ def rows_of_values(reader: Any, columns: Sequence[ColumnSchema], cells: Sequence
     arrow = import_pyarrow()
     schema = arrow.schema((column.name, converter.type_of(column)) for column in columns)
 
-    def converted(values: Sequence[Any], column: ColumnSchema) -> Any:
+    def converted(result_row: Sequence[Any], places: Sequence[int], column: ColumnSchema) -> Any:
+        values = [result_row[place] for place in places]
         rows_by_type: dict[Any, list[int]] = {}
         for row, value in enumerate(values):
-            rows_by_type.setdefault(value.type, []).append(row)
+            rows_by_type.setdefault((value.type, converter.needs_zone(column, places[row])), []).append(row)
         order = [row for rows in rows_by_type.values() for row in rows]
-        result = arrow.concat_arrays([converter.convert(arrow.concat_arrays([values[row] for row in rows]), column)
-                                      for rows in rows_by_type.values()])
+        result = arrow.concat_arrays([
+            converter.convert(arrow.concat_arrays([values[row] for row in rows]), column, needs_zone)
+            for (_, needs_zone), rows in rows_by_type.items()])
         return result if len(rows_by_type) == 1 else result.take(sorted(range(len(order)), key=order.__getitem__))
 
     def batches() -> Iterator[Any]:
@@ -89,7 +92,7 @@ def rows_of_values(reader: Any, columns: Sequence[ColumnSchema], cells: Sequence
         if sum(map(len, result)) != 1:
             raise InvalidArgument("an expression in VALUES must have exactly one value")
         values = result[0].columns
-        yield arrow.RecordBatch.from_arrays([converted([values[place] for place in places], column)
+        yield arrow.RecordBatch.from_arrays([converted(values, places, column)
                                              for column, places in zip(columns, cells, strict=True)], schema=schema)
 
     return schema, batches()

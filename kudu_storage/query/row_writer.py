@@ -14,13 +14,13 @@ from typing import Any, Final
 from kudu_storage.errors import Unsupported
 from kudu_storage.process.extras import import_pyarrow
 from kudu_storage.query.checked_writes import CheckedWrites
-from kudu_storage.query.csv_guesses import CsvReads
+from kudu_storage.query.csv_guesses import without_guesses
 from kudu_storage.query.dml.conversions import Converter
 from kudu_storage.query.dml.parser import Change, Insert
 from kudu_storage.query.dml.row_queries import RowQuery, matched_columns, row_query
 from kudu_storage.query.dml.uuids import WITH_UUID_FLAGS, TypedUuids
-from kudu_storage.query.file_types import computed_names, csv_reads_in, may_read_text_file, with_changed_reads
 from kudu_storage.query.interrupts import interruptible
+from kudu_storage.query.outside_values import places_without_zone
 from kudu_storage.query.rounded_inputs import may_be_rounded, with_exact_inputs
 from kudu_storage.query.row_stream import (
     NOTHING_WRITTEN,
@@ -32,8 +32,7 @@ from kudu_storage.query.row_stream import (
 )
 from kudu_storage.query.single_run import ROW, names_pipe
 from kudu_storage.query.source import Sink, Target, WritableCatalog
-from kudu_storage.query.sql_text import SqlStatement, fold, script_of
-from kudu_storage.query.syntax import Query
+from kudu_storage.query.sql_text import SqlStatement, fold
 from kudu_storage.query.write_checks import check_rows, spool
 from kudu_storage.schema.arrow_types import STORED_TYPE
 from kudu_storage.schema.rules import AUTO_INCREMENTING_NAME
@@ -146,42 +145,18 @@ class RowWriter:
                         text = with_exact_inputs(
                             text, connection._database.definitions.tree_of(text) or {}, cache(self._find_schema),
                             values, lambda tree: connection._unoptimized_plan(self._statement, tree, values))
-                text, values = self._without_guesses(text, values, stored, stack)
+                text, values = without_guesses(connection, self._statement, text, values, stored, stack)
                 reader = connection._run_once(self._statement, text, dict(values) or None,
                                               lambda relation: relation.to_arrow_reader(_BATCH_ROWS),
                                               _IS_EXPORTED_EXACTLY if has_numbers else "true", selected)
             with reader:
                 yield reader
 
-    def _without_guesses(self, text: str, values: Mapping[str, object], stored: Collection[ColumnSchema] | None,
-                         copies: ExitStack) -> tuple[str, Mapping[str, object]]:
-        """Return the query and its values, with files that are read as csv_guesses.py says."""
-        connection, statement, database = self._connection, self._statement, self._connection._database
-        if not may_read_text_file(statement) and not database.definitions.csv_reads_of(statement.words):
-            return text, values
-
-        def values_of(query: str) -> dict[str, object]:
-            return {name: values[name] for name in script_of(query).statements[0].placeholders}
-
-        def fetch(query: str) -> Any:
-            return connection._call(lambda: connection._connection.sql(query, params=values_of(query)).fetchall())
-
-        root, tables = database.definitions.tree_of(text), {*map(fold, connection._scope().tables)}
-        reads = CsvReads(fetch, statement.words, computed_names(root) if root else None, stored, copies,
-                         database.may_spill)
-        if root is None:        # A PIVOT has no tree.
-            fixed = [*database.definitions.csv_reads_of(statement.words - tables), *csv_reads_in(statement)]
-        else:
-            query = Query(root)
-            fixed = database.definitions.csv_reads_of({*query.references, *query.functions} - {*query.ctes, *tables})
-            text = with_changed_reads(text, root, {*tables, *connection._shadowed, *query.ctes}, reads.settled)
-        for read in fixed:
-            reads.check(read)
-        return text, values_of(text)
-
     def _converted(self, parsed: Insert | Change, target: Target, query: RowQuery, reader: Any,
                    converter: Converter) -> tuple[Any, Iterator[Any]]:
         converter.text_names = {one.name for one in target.source.schema if one.type.name in ("STRING", "VARCHAR")}
+        converter.places_without_zone = cache(
+            lambda: places_without_zone(self._connection, self._statement, query.text, len(reader.schema)))
         read = dict(enumerate(query.read, len(reader.schema) - len(query.read)))
         if query.cells is not None:
             schema, batches = rows_of_values(reader, query.columns or (), query.cells, converter)

@@ -6,22 +6,23 @@ the same however it is written. SQL has three rules of its own:
 C1  A number is rounded to fit a FLOAT or DOUBLE column, because `3.14159265` is a DECIMAL to DuckDB.
 C2  A DOUBLE with more digits than that type keeps fits no exact column: DuckDB may have rounded a literal to make it.
 C3  A time without a zone is in the connection's TimeZone, as it is in a WHERE clause. That is UTC unless it was set.
+    Until then, only the statement's own text may have such a time on a machine that is not in UTC.
 """
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from typing import Any, Final
 
 lazy from pyarrow import compute
 
 from kudu_storage._native.columns.arrow_numbers import OUT_OF_RANGE, converted_cells
 from kudu_storage._native.row_files.cells import CELL_FAULTS, parsed_cells
-from kudu_storage.errors import WrongType
+from kudu_storage.errors import InvalidArgument, WrongType
 from kudu_storage.process.extras import import_duckdb, import_pyarrow
 from kudu_storage.query.dml.uuids import uuid_texts
 from kudu_storage.query.sql_text import literal
 from kudu_storage.query.sql_text.columns import sql_type
 from kudu_storage.schema.arrow_types import PER_SECOND, UTC_NAMES
 from kudu_storage.schema.cell_rules import DAYS
-from kudu_storage.schema.plain_values import OUTSIDE_CALENDAR
+from kudu_storage.schema.plain_values import NO_ZONE, OUTSIDE_CALENDAR
 from kudu_storage.schema.schema import ColumnSchema
 
 _SECONDS_PER_DAY: Final = 86_400
@@ -54,6 +55,7 @@ class Converter:
         self._arrow = import_pyarrow()
         self._compute, self._new_cursor, self._zone = compute, new_cursor, zone
         self.text_names: set[str] = set()       # of the table's text columns, which strings_as_binary shows as BINARY
+        self.places_without_zone: Callable[[], Collection[int]] = set       # see outside_values.py
 
     def type_of(self, column: ColumnSchema) -> Any:
         """Return the Arrow type of a column's converted values."""
@@ -64,7 +66,11 @@ class Converter:
         names = {"VARCHAR": "large_string", "STRING": "large_string", "BINARY": "large_binary", "DATE": "date32"}
         return self._arrow.type_for_alias(names.get(column.type.name, column.type.name))
 
-    def convert(self, values: Any, column: ColumnSchema) -> Any:
+    def needs_zone(self, column: ColumnSchema, place: int) -> bool:
+        """Whether the times at this place of the query's result must have a zone (C3)."""
+        return column.type.name == "UNIXTIME_MICROS" and place in self.places_without_zone()
+
+    def convert(self, values: Any, column: ColumnSchema, needs_zone: bool = False) -> Any:
         """Return an array in the column's type. Raises WrongType if no value of its type could fit."""
         if self._arrow.types.is_dictionary(values.type):
             values = values.dictionary_decode()
@@ -79,6 +85,8 @@ class Converter:
             case "null", _:
                 return self._arrow.nulls(len(values), target)
             case "time", "time":
+                if needs_zone and getattr(values.type, "tz", True) is None and values.null_count < len(values):
+                    raise without_zone(column.name)
                 return self._of_times(values, column)
             case "bytes", "text":
                 return self._of_bytes(values, column)
@@ -87,7 +95,7 @@ class Converter:
             case "text" | "bytes", "text" | "bytes":
                 return values.cast(target)
             case "text", _:
-                return self._of_texts(values.cast(self._arrow.large_string()), column)
+                return self._of_texts(values.cast(self._arrow.large_string()), column, needs_zone)
             case "decimal", "real":     # To DuckDB, `3.14159265` is a DECIMAL (C1).
                 return self._of_texts(values.cast(self._arrow.large_string()), column)
             case "integer" | "real", "real":
@@ -136,13 +144,16 @@ class Converter:
             self._refuse(flags.cast("bool"), values, column, _ROUNDS)
         return self._array(self.type_of(column), cells, values)
 
-    def _of_texts(self, texts: Any, column: ColumnSchema) -> Any:
+    def _of_texts(self, texts: Any, column: ColumnSchema, needs_zone: bool = False) -> Any:
         values, faults, is_local = self._parsed(texts, column)
         if self._compute.max(faults).as_py() and (respelled := self._respelled(texts, faults, column)) is not None:
             values, faults, is_local = self._parsed(respelled, column)
         if (place := self._compute.index(faults.cast("bool"), True).as_py()) >= 0:
             reason = _TEXT_REASONS.get(CELL_FAULTS[faults[place].as_py()], "")
             raise _misfit(column, f"the value {literal(texts[place].as_py()[:80])}{reason}")
+        if needs_zone and self._compute.any(self._compute.and_(       # A date means its midnight.
+                is_local.cast("bool"), self._compute.match_substring(texts, ":"))).as_py():
+            raise without_zone(column.name)
         if self._zone in UTC_NAMES or not self._compute.max(is_local).as_py():
             return values
         return self._compute.if_else(is_local.cast("bool"), self._from_local(values.cast("timestamp[us]")), values)
@@ -218,6 +229,12 @@ class Converter:
         """Raise for the first value whose flag is set. DuckDB prints it, since Python cannot hold all of its values."""
         if (place := self._compute.index(misfits, True).as_py()) >= 0:
             raise _misfit(column, f"the value {self._evaluated('#1::VARCHAR', values.slice(place, 1))[0]}{reason}")
+
+
+def without_zone(column_name: str) -> InvalidArgument:
+    """Return the error for a time from a frame, a file or a parameter (C3)."""
+    return InvalidArgument(f"a time for column {column_name!r} {NO_ZONE}",
+                           advice="SET GLOBAL TimeZone = 'UTC', or the zone that such times are in")
 
 
 def _misfit(column: ColumnSchema, what: str) -> Exception:

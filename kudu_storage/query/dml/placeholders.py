@@ -1,4 +1,5 @@
 """Matches parameters with placeholders by name, so that the parts of a statement can be reordered. Pure."""
+import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
 from dataclasses import replace
 from datetime import datetime
@@ -35,6 +36,9 @@ def with_zones_checked(values: object) -> object:
     if isinstance(values, datetime) and values.tzinfo is None and datetime.min < values < datetime.max:
         raise InvalidArgument(f"the parameter {values!r} {NO_ZONE}",
                               advice=f"{ZONE_ADVICE}; or SET TimeZone to the zone of such times")
+    if type(values).__name__ == "datetime64" and re.search(r"T\d", str(values)):      # numpy's, unless it is a date
+        raise InvalidArgument(f"the parameter {values!r} {NO_ZONE}",
+                              advice="SET GLOBAL TimeZone = 'UTC', or the zone that such times are in")
     if isinstance(values, list | tuple | Mapping):
         for value in values.values() if isinstance(values, Mapping) else values:
             with_zones_checked(value)

@@ -59,6 +59,7 @@ def load(tablet, database, tmp_path, monkeypatch):
 
     monkeypatch.chdir(tmp_path)
     with SqlConnection(database, TabletCatalog(tablet), None, writable=True) as connection:
+        connection.execute("set TimeZone = 'UTC'")
         yield run
 
 
