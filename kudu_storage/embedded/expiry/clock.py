@@ -5,11 +5,13 @@ K2  It misses the time in which the machine is off, which looks like a jump of t
     ahead is doubted, and trusted once it has stayed ahead for the rows' age, or for a day if that is longer. The rows
     that were written before the jump have then expired by either clock.
 K3  Each start of the machine counts as a tenth of that time, so rows also expire on machines that run only briefly.
+K4  A wall clock that the kernel reports as synchronized, as by NTP, is trusted at once.
 """
 import contextlib
 import time
 from pathlib import Path
 from typing import Final
+lazy import ctypes
 
 from kudu_storage._native.base.step_lock import StepLock
 from kudu_storage.common import retention_clock
@@ -22,10 +24,17 @@ _DOUBT_S_MIN: Final = 86_400.0
 _STARTS_IN_DOUBT: Final = 10
 # Of a step backwards that does not count, and of a gap that is trusted where the clock cannot be continued.
 _TOLERANCE_S: Final = 60.0
+_NTP_TIME_WORDS, _TIME_ERROR = 9, 5
 
 
 def wall_s() -> float:
     return time.time()
+
+
+def synchronized_s() -> float:
+    """Return the kernel's time if it is synchronized with a time source, and otherwise 0. See ntp_gettimex(3)."""
+    reading = (ctypes.c_long * _NTP_TIME_WORDS)()
+    return reading[0] if 0 <= ctypes.CDLL(None).ntp_gettimex(reading) < _TIME_ERROR else 0
 
 
 def boot_id() -> str:
@@ -59,6 +68,8 @@ class ExpiryClock:
     def advance(self) -> float:
         """Return the time by which rows expire now. It stores a reading if that is due."""
         with self._lock:
+            if self.ahead_s > 1 and abs(synchronized_s() - (now_s := wall_s())) < _TOLERANCE_S:
+                self._trusted, self._doubted = RetentionClock.showing(0, now_s), None
             if self._doubted is not None and wall_s() < self._doubted.now_s() - _TOLERANCE_S:
                 self._doubted = None
             if self._doubted is not None and self._trusted.now_s() >= self._doubted.start_s + self._doubt_s:

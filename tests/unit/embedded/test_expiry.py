@@ -174,7 +174,8 @@ class Machine:
 
     def __init__(self, monkeypatch):
         self.days = self.error_days = self._started_days = self._start_count = 0
-        elapsed_s = retention_clock.elapsed_s
+        self.is_synchronized, elapsed_s = False, retention_clock.elapsed_s
+        monkeypatch.setattr(clock, "synchronized_s", lambda: (time.time() + self.days * 86_400) * self.is_synchronized)
         monkeypatch.setattr(clock, "wall_s", lambda: time.time() + (self.days + self.error_days) * 86_400)
         monkeypatch.setattr(clock, "boot_id", lambda: str(self._start_count))
         monkeypatch.setattr(retention_clock, "elapsed_s",
@@ -239,6 +240,19 @@ def test_a_tablet_that_is_only_opened_briefly_expires_its_rows(machine, tablet, 
             machine.days += 1
         found.append(ids_after_a_brief_opening(tablet.path))
     assert found == [[1]] * (opening_count - 1) + [[]]
+
+
+def test_an_outage_delays_nothing_once_the_clock_is_synchronized(machine, tablet):
+    tablet.insert((1, days_ago(0)))
+    tablet.close()
+    machine.restart(31)
+    assert ids_after_a_brief_opening(tablet.path) == [1]
+    machine.is_synchronized = True
+    assert ids_after_a_brief_opening(tablet.path) == []
+
+
+def test_the_kernel_tells_the_time_or_that_it_is_not_synchronized():
+    assert clock.synchronized_s() == 0 or clock.synchronized_s() > 1.7e9
 
 
 def test_the_retention_clock_catches_up_with_an_outage(machine, tablet):
