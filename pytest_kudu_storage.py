@@ -51,10 +51,7 @@ def pytest_configure(config: pytest.Config) -> None:
 
 @pytest.fixture(scope="session")
 def _kudu_clusters(pytestconfig: pytest.Config) -> Iterator[Clusters]:
-    from kudu_storage.process.shadowing import importing_consensus
-
-    with importing_consensus():
-        from kudu_servers.local.fixtures import Clusters
+    from kudu_servers.local.fixtures import Clusters
 
     clusters = Clusters(pytestconfig.getoption("kudu_engine"))
     pytestconfig.pluginmanager.register(clusters)

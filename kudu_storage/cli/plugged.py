@@ -10,7 +10,7 @@ lazy from importlib.metadata import EntryPoints
 import click
 
 from kudu_storage.cli.flags import FlagGroup
-from kudu_storage.process.shadowing import importing_consensus
+from kudu_storage.process.shadowing import check_consensus_is_ours
 
 ENTRY_POINTS: Final = "kudu_storage.commands"
 
@@ -35,8 +35,8 @@ class PluggedGroup(FlagGroup):
 def plugged_command(name: str) -> click.Command | None:
     """Load a command by the full name of its entry point."""
     for point in entry_points(group=ENTRY_POINTS, name=name):
-        with importing_consensus():
-            command = point.load()
+        check_consensus_is_ours()
+        command = point.load()
         assert isinstance(command, click.Command)
         return command
     return None

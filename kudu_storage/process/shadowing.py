@@ -1,25 +1,15 @@
 """Detects that a project's own package named `consensus`, a common name, shadows the one installed with this package.
 """
-import sys
-from collections.abc import Iterator
-from contextlib import contextmanager
+from importlib.util import find_spec
 from pathlib import Path
 
 from kudu_storage.errors import PackageShadowed
 
 
-@contextmanager
-def importing_consensus() -> Iterator[None]:
-    """Wrap imports from `consensus`. Raises PackageShadowed if one fails because another package has that name."""
-    try:
-        yield
-    except ImportError as error:
-        found, ours = sys.modules.get("consensus"), Path(__file__).resolve().parents[2] / "consensus"
-        places = [Path(place).resolve() for place in getattr(found, "__path__", ())]
-        if found is None or ours in places:
-            raise
-        theirs = places[0] if places else getattr(found, "__file__", None)
-        raise PackageShadowed(f"{theirs} shadows the package `consensus` of kudu-storage ({ours}), which the "
-                              "servers and LocalCluster need",
-                              advice="rename that package, or run `kudu-storage up` from another directory and connect "
-                                     "to that cluster") from error
+def check_consensus_is_ours() -> None:
+    """Raise PackageShadowed now, where a lazy import from another package of that name would fail later."""
+    found, ours = find_spec("consensus"), Path(__file__).resolve().parents[2] / "consensus"
+    if found is not None and found.origin is not None and (theirs := Path(found.origin).resolve()).parent != ours:
+        raise PackageShadowed(f"{theirs.parent if found.submodule_search_locations else theirs} shadows the package "
+                              f"`consensus` of kudu-storage ({ours}), which the servers need",
+                              advice="rename that package, or run the command from another directory")

@@ -17,7 +17,7 @@ from kudu_servers.local import LocalCluster
 from kudu_servers.local.fixtures import table_maker
 from kudu_servers.local.tables import create_table
 from kudu_storage.client import Table
-from kudu_storage.errors import ClusterError, InvalidArgument, KuduNotFound, RowErrors, ServerFailed, Timeout
+from kudu_storage.errors import ClusterError, InvalidArgument, KuduNotFound, ServerFailed, Timeout
 
 
 @pytest.fixture(scope="module", params=["ours", pytest.param("real", marks=pytest.mark.interop)])
@@ -82,7 +82,7 @@ def test_only_a_majority_goes_on_in_a_partition(cluster: LocalCluster, table: Ta
     assert cluster.leader(table) is not old
     cluster.partition(*cluster.tservers)
     cluster.restart(old)        # its connections are new ones
-    with pytest.raises(RowErrors):
+    with pytest.raises(ClusterError, match="Timed out"):
         write(table, (1, b"a"), timeout_ms=500)
     with monkeypatch.context() as patch, pytest.raises((Timeout, ClusterError), match=r"no leader|Timed out"):
         patch.setattr(cluster, "timeout", 0.2)

@@ -53,13 +53,13 @@ def test_faults_and_tables_end_with_the_test_or_fixture_that_made_them(tmp_path:
     assert " 5 passed in " in said, said
 
 
-def test_a_projects_own_consensus_package_is_named_as_the_cause(tmp_path: Path) -> None:
+def test_a_projects_own_consensus_package_stops_no_fixture_and_is_named_by_commands(tmp_path: Path) -> None:
     (tmp_path / "consensus").mkdir()
     (tmp_path / "consensus/__init__.py").touch()
     (tmp_path / "consensus/test_theirs.py").write_text("def test_a(kudu_cluster): pass\ndef test_b(): assert [1] == []")
     cause = f"{(tmp_path / 'consensus').resolve()} shadows the package `consensus` of kudu-storage"
     said = run_python(tmp_path, "pytest")
-    assert cause in said and "Left contains one more item" in said, said
+    assert "1 failed, 1 passed" in said and "Left contains one more item" in said, said
     assert cause in run_python(tmp_path, "kudu_storage", "up", "--help")
 
 
