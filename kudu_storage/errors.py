@@ -735,7 +735,7 @@ class RowsNotWritten(TabletError):
         self.why = why
         super().__init__(f"{count} row operations of sessions that were not flushed are not written: {why}",
                          intact="all other operations were written",
-                         advice="flush() sessions before the tablet is closed")
+                         advice="flush() or discard() sessions before they are dropped or the tablet is closed")
 
     def __reduce__(self) -> tuple[object, ...]:
         return (type(self), (self.count, self.why), self._state())

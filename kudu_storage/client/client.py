@@ -35,7 +35,7 @@ from kudu_storage.client.operations import (
 )
 from kudu_storage.client.partitioning import EXCLUSIVE_BOUND, INCLUSIVE_BOUND, Partitioning, RangePartition
 from kudu_storage.client.scanner import RowBatch, Scanner
-from kudu_storage.client.session import KuduError, Session
+from kudu_storage.client.session import KuduError, Session, dropped_error
 from kudu_storage.client.shared_loop import SharedLoop
 from kudu_storage.client.table import Column, Table
 from kudu_storage.client.time_delta import TimeDelta
@@ -165,7 +165,8 @@ class Client(BaseClient):
     def _close(self, *, after_exception: bool) -> None:
         if self.is_shut_down:
             return
-        failures: list[KuduBadStatus] = []
+        dropped = dropped_error(self)
+        failures: list[KuduBadStatus] = [] if dropped is None or after_exception else [dropped]
         for session in self._sessions:
             try:
                 if after_exception:

@@ -7,9 +7,9 @@
  G1  Each operation that apply() accepted has one outcome: it was applied, its error is in get_pending_errors(), or
      discard() dropped it. The operations of a flush that Ctrl-C interrupted have an error.
  G2  At most `max_num` buffers exist: apply() waits for the response to one before it starts another.
- G3  Buffered operations are written when the client is closed, the session is dropped or the process exits, but not
-     those of a manual session that an exception has left. A failure that no call has raised fails the client's
-     close(), or else the exit.
+ G3  Buffered operations are written when the client is closed or the process exits, but not those of a manual session
+     that an exception has left, or that was dropped, perhaps by an exception. A dropped one, and a failure that no call
+     has raised, fail the client's close(), or else the exit.
  G4  A table's batches are written one after the other, so operations on a row keep their order. (Kudu's clients promise
      that only within one batch.) In the mode `sync`, that holds for the calls of each thread.
  G5  flush() returns when all earlier operations have their outcomes, whichever thread applied or sent them.
@@ -26,6 +26,8 @@ import logging
 import os
 import sys
 import threading
+import weakref
+from collections import Counter
 from concurrent.futures import Future
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, Self
@@ -48,7 +50,7 @@ from kudu_storage.errors import (
     RowError,
     RowErrors,
 )
-from kudu_storage.process.forks import process_lock
+from kudu_storage.process.forks import after_fork_in_child, process_lock
 from kudu_storage.process.process_end import at_process_end, ends_by_exception, fail_exit, is_clean_exit
 from kudu_storage.process.weak_members import WeakMembers
 from kudu_storage.schema.row_values import UNSET
@@ -354,15 +356,19 @@ class Session:
             return False
         return True
 
-    def _drop_unsent(self) -> None:
-        if self._pid == os.getpid() and (count := self.discard()):
+    def _drop_unsent(self) -> int:
+        if count := self.discard() if self._pid == os.getpid() else 0:
             _log.warning("%d operations of a session were never flushed, and are not written", count)
+        return count
 
     @finalizer
     def __del__(self) -> None:
         if not hasattr(self, "_is_abandoned") or sys.is_finalizing():
             return
         try:
+            is_awaiting_flush = self._mode == "manual" and not (self._is_atomic or self._is_abandoned)
+            if is_awaiting_flush and (count := self._drop_unsent()):
+                _dropped[weakref.ref(self._client)] += count
             self._write_unobserved()
             self._drop_unsent()
         except CalledWithin:        # The garbage collector is running within the client's event loop.
@@ -567,6 +573,16 @@ if TYPE_CHECKING:
 _sessions: WeakMembers[Session] = WeakMembers()
 # By each session's id(): its client, which a garbage cycle would otherwise close first, or itself once it was dropped.
 _kept: dict[int, object] = {}
+_dropped: Counter[weakref.ref[Client]] = Counter()      # operations of manual sessions (G3)
+after_fork_in_child(_dropped.clear)
+
+
+def dropped_error(client: Client) -> ClusterError | None:
+    """Take the error for the client's manual sessions that were dropped without a flush, if there were any."""
+    if not (count := _dropped.pop(weakref.ref(client), 0)):
+        return None
+    return statuses.cluster_error(statuses.INCOMPLETE, f"{count} operations of sessions that were not flushed are not "
+                                  "written", advice="flush() or discard() a session before you drop it")
 
 
 def _drain_sessions() -> None:
@@ -581,6 +597,8 @@ def _end_sessions() -> None:
         if not session._drain_and_log() and not ends_by_exception():
             fail_exit()
         session._drop_unsent()
+    if _dropped and not ends_by_exception():
+        fail_exit()
 
 
 at_process_end(flush=_drain_sessions, end=_end_sessions)

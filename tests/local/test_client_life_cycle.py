@@ -230,13 +230,12 @@ def test_rows_are_written_when_a_process_ends(program: str, kind: str, table: ku
 @pytest.mark.parametrize("kind", OPEN)
 @pytest.mark.parametrize(("ending", "status", "keys"), [
     ("pass", 0, [1, 2]), ("sys.exit()", 0, [1, 2]), ("with manual: sys.exit(0)", 0, [1, 2]),
-    ("with owner: sys.exit(0)", 0, [1, 2]), ("del manual", 0, [1, 2]),
-    ("cycle = [owner, table, manual]; cycle.append(cycle); globals().clear(); __import__('gc').collect()", 0, [1, 2]),
+    ("with owner: sys.exit(0)", 0, [1, 2]), ("del manual", 120, [2]),
+    ("cycle = [owner, table, manual]; cycle.append(cycle); globals().clear(); __import__('gc').collect()", 120, [2]),
     ("1 / 0", 1, [2]), ("with owner: sys.exit(3)", 3, [2]), ("with suppress(OSError), owner: raise OSError", 0, [2]),
     ("manual.discard()", 0, [2]),
     ("manual.apply(table.new_insert((1,)))", 120, [1, 2]), ("background.apply(table.new_insert((2,)))", 120, [1, 2]),
-    ("manual.apply(table.new_insert((1,))); del manual", 120, [1, 2]),
-    ("manual.apply(table.new_insert((1,))); del manual; owner.close()", 1, [1, 2]),
+    ("del manual; owner.close()", 1, [2]), ("manual.discard(); del manual; owner.close()", 0, [2]),
     ("sys.exit(in_worker(lambda: [manual.apply(table.new_insert((3,))) for _ in 'ab']))", 120, [1, 2, 3])])
 def test_a_program_that_never_flushes_writes_its_rows_or_fails(ending: str, status: int, keys: list[int], kind: str,
                                                                table: kudu.Table, tmp_path: Path) -> None:
@@ -246,7 +245,7 @@ def test_a_program_that_never_flushes_writes_its_rows_or_fails(ending: str, stat
                            stderr=subprocess.PIPE, text=True, timeout=120)
     with Tablet.open(tmp_path / "t") as tablet:
         assert (ended.returncode, keys_of(table if kind == "client" else tablet)) == (status, keys), ended.stderr
-    assert status != 120 or "rejected" in ended.stderr
+    assert status != 120 or "rejected" in ended.stderr or "not written" in ended.stderr
     assert (tmp_path / "t.txt").read_text() == "buffered"
 
 

@@ -8,9 +8,9 @@ N1  The buffered and unfinished operations are bounded. At the limit, apply() ra
 N2  Every operation that apply() accepts completes exactly once: it is applied, or its error is in get_pending_errors().
     An error of the log itself is raised, and operations that are certainly not in the log are kept for the next
     flush(). Only discard() drops operations silently.
-N3  Closing the tablet flushes its sessions, and so do interpreter exit and the garbage collector. Operations that are
-    not written then, or were in a session that an exception left, are counted in an exception or a log message. So are
-    those whose outcome is unknown then, unless a call has raised their error.
+N3  Closing the tablet flushes its sessions, and so does interpreter exit. Operations that are not written then, or
+    were in a manual session that was dropped or left by an exception, are counted in an exception or a log message.
+    So are those whose outcome is unknown then, unless a call has raised their error.
 N4  The lock is never held during a wait. Meanwhile another thread, or a signal handler of this one, may send and
     complete the next batches, so the front of the queue is read again after each wait. It may also take batches out
     that have not completed, to send them again or to drop them. A flush then begins anew, or raises.
@@ -61,7 +61,14 @@ from kudu_storage.table.operations import FlushMode, Record, WriteOperation, sch
 from kudu_storage.table.outcomes import row_errors
 from kudu_storage.table.row_writes import NewOperations
 from kudu_storage.tablet.writes.leader import AnyLeader, SentBatch
-from kudu_storage.tablet.writes.open_sessions import Unfinished, note_closed, note_open, open_sessions
+from kudu_storage.tablet.writes.open_sessions import (
+    DROPPED,
+    Unfinished,
+    note_closed,
+    note_dropped,
+    note_open,
+    open_sessions,
+)
 from kudu_storage.tablet.writes.rejected_rows import DetailedKinds, RejectedRows, is_awaited
 from kudu_storage.tablet.writes.unsent_batches import TabletReads, without_newer_rows
 lazy from kudu_storage.schema.origins import Changes
@@ -69,7 +76,6 @@ lazy from kudu_storage.schema.schema import Schema
 lazy from kudu_storage.table.protocols import SessionProtocol
 
 _log = get_logger(__name__)
-_DROPPED: Final = "the session was garbage collected without flush() or close()"
 _UNOBSERVED_TIMEOUT_S: Final = 30.0
 FLUSH_MODES: Final[dict[str, FlushMode]] = {
     "manual": "manual", "sync": "sync", "background": "background",
@@ -111,10 +117,11 @@ class Session(NewOperations[WriteOperation]):
     batch of 1 MiB. Threads may share a session: a rejected row is then raised once, by the next `flush()` of any
     thread, or in "sync" by its own `apply()`.
 
-    The buffered rows are written when the session or its tablet is closed, the session is garbage-collected, or the
-    program exits. If an exception leaves either `with` block or ends the program, those of a manual session are
-    discarded instead, and a warning gives their number. If the session's last flush has failed, closing drops the
-    operations that would undo a later change of their rows, with a warning.
+    The buffered rows are written when the session or its tablet is closed, or the program exits. If an exception leaves
+    either `with` block or ends the program, those of a manual session are discarded, and a warning gives their number.
+    So are those of one that is garbage-collected, and closing the tablet then raises, or the program exits with 120.
+    If the session's last flush has failed, closing drops the operations that would undo a later change of their rows,
+    with a warning.
     """
 
     def __init__(self, leader: AnyLeader, reads: TabletReads, *, flush_mode: str = "manual",
@@ -456,12 +463,15 @@ class Session(NewOperations[WriteOperation]):
     def __del__(self) -> None:
         if not hasattr(self, "_mode") or self._closed:
             return
-        if not (self._leader.rows.is_of_this_process and self.has_news):
+        is_own, is_given_up = self._leader.rows.is_of_this_process, self._has_raised and self._earlier is not None
+        if is_own and self._mode == "manual" and not is_given_up:
+            note_dropped(self._leader.rows, self.discard())
+        if not (is_own and self.has_news):
             note_closed(self)
-        elif self._has_raised and self._earlier is not None:        # The program has given these operations up.
-            self.leave(flush=False, why=_DROPPED)
+        elif is_given_up:
+            self.leave(flush=False, why=DROPPED)
         elif self._leader.rows.closed:
-            if not self.leave(flush=False, why=_DROPPED):
+            if not self.leave(flush=False, why=DROPPED):
                 fail_exit()
         else:
             note_open(self, (self, self._reads()))
@@ -472,9 +482,9 @@ class Session(NewOperations[WriteOperation]):
 
     def _end_dropped(self) -> None:
         """The session stays open if it has something to report (open_sessions.E3)."""
-        self.write_unobserved(_DROPPED)
+        self.write_unobserved(DROPPED)
         if count := self._rejected.unraised_count:
-            _log.warning("%d row operations were rejected (%s); closing the tablet raises them", count, _DROPPED)
+            _log.warning("%d row operations were rejected (%s); closing the tablet raises them", count, DROPPED)
         if not self.has_news:
             self.end()
 

@@ -98,37 +98,19 @@ def test_a_with_block_left_by_an_exception_reports_unflushed_operations(tmp_path
 
 
 @pytest.mark.parametrize("is_shared", [False, True])
-@pytest.mark.parametrize("is_in_cycle", [False, True])
-def test_a_session_that_is_dropped_with_its_tablet_is_flushed(tmp_path: Path, is_in_cycle: bool,
-                                                             is_shared: bool) -> None:
+def test_a_manual_session_that_a_handled_error_has_left_writes_nothing_and_fails_the_close(tmp_path: Path,
+                                                                                          is_shared: bool) -> None:
+    def fail_halfway() -> None:
+        (session := tablet.new_session()).apply(tablet.new_insert({"id": 1}))
+        raise KeyError(session)
+
     tablet = Tablet.open(tmp_path / "t", create=schema(), shared=is_shared)
-    held = [tablet, tablet.new_session()]
-    held[1].apply(tablet.new_insert({"id": 1}))
-    held += [held] * is_in_cycle
-    del tablet, held
-    for _ in range(2):      # The second pass finds what the session has kept alive.
-        gc.collect()
-    assert rows_of(tmp_path / "t") == 1
-
-
-def test_a_dropped_session_is_flushed_at_once_and_closing_raises_its_errors(tmp_path: Path) -> None:
-    tablet = Tablet.create(tmp_path / "t", schema())
-    for _ in range(2):
-        tablet.new_session().apply(tablet.new_insert({"id": 1}))
-        assert tablet.count() == 1
-    with pytest.raises(RowErrors, match="1 row operations"):
+    with contextlib.suppress(KeyError):
+        fail_halfway()
+    gc.collect()
+    with pytest.raises(RowsNotWritten, match=r"1 row operations.*garbage collected.*discard"):
         tablet.close()
-
-
-def test_closing_writes_what_a_dropped_session_could_not(tmp_path: Path) -> None:
-    disk = RecordingDisk()
-    with Tablet.create(tmp_path / "t", schema(), disk=disk, maintenance="manual") as tablet:
-        disk.fail("write", 1, errno.ENOSPC)
-        tablet.new_session().apply(tablet.new_insert({"id": 1}))
-        with tablet.transaction():
-            tablet.new_session().apply(tablet.new_insert({"id": 2}))
-        assert tablet.count() == 0
-    assert rows_of(tmp_path / "t") == 2
+    assert rows_of(tmp_path / "t") == 0
 
 
 @pytest.mark.parametrize("mode", ["manual", "sync"])

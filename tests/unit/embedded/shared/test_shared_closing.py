@@ -91,16 +91,14 @@ def test_a_write_in_the_mode_sync_raises_its_own_error_if_the_guest_is_closed(gu
     assert isinstance(writing.exception(), TabletClosed | OutcomeUnknown)
 
 
-def test_closing_reports_the_operations_in_doubt_of_a_dropped_session(guest, monkeypatch, caplog):
+def test_a_session_that_is_dropped_after_a_timeout_logs_its_operations_in_doubt(guest, monkeypatch, caplog):
     session = session_with_a_row(guest)
     with owner_stopped(monkeypatch):
         with contextlib.suppress(WaitTimeout):
             session.flush()
         del session
         gc.collect()
-        assert "failed to flush a session (the session was garbage collected" in caplog.text
-        with pytest.raises(OutcomeUnknown, match=IN_DOUBT):
-            guest.close()
+        assert "may or may not have been written: the session was garbage collected" in caplog.text
 
 
 @pytest.mark.parametrize("block", ["session", "tablet"])
