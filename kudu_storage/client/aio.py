@@ -51,12 +51,13 @@ from kudu_storage.table.key_ranges import WantedRange
 from kudu_storage.table.methods import At, with_defaults
 from kudu_storage.table.missing_columns import Columns
 from kudu_storage.table.outcomes import WriteReport
+from kudu_storage.table.protocols import AsyncTableProtocol
 from kudu_storage.table.result import Row, object_of
 from kudu_storage.table.row_changes import RowChange
 from kudu_storage.table.row_writes import Outcomes, RowRequest
 from kudu_storage.table.write_queue import WriteQueue
 lazy from kudu_storage.client.change_stream import AsyncChangeStream
-lazy from kudu_storage.table.protocols import AsyncTableProtocol
+lazy from kudu_storage.table.predicates import Predicates
 
 _closing: set[asyncio.Task[None]] = set()
 
@@ -352,6 +353,11 @@ class Table(OpenTable, AsyncTableMethods[Scanner]):
     def scanner(self, *, consistency: Consistency | None = None) -> Scanner:
         """Create a scanner for the table. `consistency` is as for get(), but a new snapshot always needs a majority."""
         return Scanner(self, self._scan_spec(consistency))
+
+    def scan(self, where: Predicates | None = None, columns: str | Sequence[str] | None = None,
+             limit: int | None = None, *, consistency: Consistency | None = None) -> Scanner:
+        """Create and configure a scanner in one step: `table.scan(table["v"] > 5, ["host"]).to_dicts()`."""
+        return super().scan(where, columns, limit)._set(level=read_level(self.consistency, consistency))
 
     async def count(self, at: At = None, *, consistency: Consistency | None = None) -> int:
         """Return the number of rows, now or at an earlier time."""

@@ -5,6 +5,7 @@ from dataclasses import replace
 from typing import Any, Final
 
 from kudu_storage._native.columns.block import ColumnBlock
+from kudu_storage.client.cluster.consistency import ReadLevel
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.table_scan import (
     MAP_FRESH_S,
@@ -33,10 +34,14 @@ _ESTIMATE_TIMEOUT_S: Final = 2.0
 
 
 class TableSource:
-    """Implements query.source.Source for a table, or for one of its tablets. It can be pickled."""
+    """Implements query.source.Source for a table, or for one of its tablets. It can be pickled.
 
-    def __init__(self, table: Table, tablet_id: str | None = None) -> None:
+    With `is_local`, a scan reads the latest rows of any replica, unless its query has a snapshot or needs an order.
+    """
+
+    def __init__(self, table: Table, tablet_id: str | None = None, *, is_local: bool = False) -> None:
         self._table, self._tablet_id = table, tablet_id
+        self._level = ReadLevel.LOCAL if is_local else ReadLevel.CONFIRMED
         self.schema, self.origin, self.table_id = table.info.client_schema, table.client, table.id
 
     def __reduce__(self) -> tuple[Any, ...]:
@@ -44,7 +49,13 @@ class TableSource:
 
     def scan(self, columns: Sequence[str], predicates: Sequence[Predicate], limit: int | None,
              at: ReadPoint) -> Iterator[ColumnBlock]:
+        if self._level is ReadLevel.LOCAL and at.timestamp is None and self.table_id not in at.ordered:
+            return self._scan_locally(ScanSpec(self.schema.project(columns), tuple(predicates), limit=limit,
+                                               batch_bytes=_BATCH_BYTES, level=self._level))
         return self._scan(columns, predicates, limit, (), at)
+
+    def _scan_locally(self, spec: ScanSpec) -> Iterator[ColumnBlock]:
+        yield from self._pass(spec, self._tablets(spec)).blocks()
 
     def scan_ranked(self, columns: Sequence[str], predicates: Sequence[Predicate], rankings: Sequence[Ranking],
                     at: ReadPoint) -> Iterator[ColumnBlock]:
@@ -108,7 +119,8 @@ class TableSource:
         return [tablet for tablet in tablets if self._tablet_id in (None, tablet.id)]
 
     def split(self, predicates: Sequence[Predicate]) -> Sequence[Source]:
-        return [TableSource(self._table, one.id) for one in self._tablets(ScanSpec(self.schema, tuple(predicates)))]
+        return [TableSource(self._table, one.id, is_local=self._level is ReadLevel.LOCAL)
+                for one in self._tablets(ScanSpec(self.schema, tuple(predicates), level=self._level))]
 
     def estimate_rows(self) -> int | None:
         client, table_id, now = self._table.client, self._table.id, time.monotonic()

@@ -22,6 +22,7 @@ from kudu_storage.table.key_ranges import WantedRange
 from kudu_storage.table.methods import At, BlockingTable, with_defaults
 from kudu_storage.table.missing_columns import Columns
 from kudu_storage.table.outcomes import WriteReport
+from kudu_storage.table.protocols import TableProtocol
 from kudu_storage.table.result import Row, object_of
 from kudu_storage.table.row_changes import RowChange
 from kudu_storage.table.row_writes import Outcomes, RowRequest, TableBase
@@ -33,7 +34,7 @@ lazy from kudu_storage.client.scan_source import TableSource
 lazy from kudu_storage.client.session import Session
 lazy from kudu_storage.client.settings import ClientSettings
 lazy from kudu_storage.query.source import Source
-lazy from kudu_storage.table.protocols import TableProtocol
+lazy from kudu_storage.table.predicates import Predicates
 
 
 @with_defaults(TableBase, BlockingTable, timeout=30.0)
@@ -158,6 +159,11 @@ class Table(OpenTable, BlockingTable[Scanner, WriteOperation], Scannable):
         """Create a scanner for the table. `consistency` is as for get(), but a new snapshot always needs a majority."""
         return Scanner(self, self._scan_spec(consistency))
 
+    def scan(self, where: Predicates | None = None, columns: str | Sequence[str] | None = None,
+             limit: int | None = None, *, consistency: Consistency | None = None) -> Scanner:
+        """Create and configure a scanner in one step: `table.scan(table["v"] > 5, ["host"]).to_dicts()`."""
+        return super().scan(where, columns, limit)._set(level=read_level(self.consistency, consistency))
+
     def count(self, at: At = None, *, consistency: Consistency | None = None) -> int:
         """Return the number of rows, now or at an earlier time. No row data is transferred."""
         scanner = Scanner(self, self._scan_spec(consistency, at))
@@ -186,6 +192,9 @@ class Table(OpenTable, BlockingTable[Scanner, WriteOperation], Scannable):
 
     def _scan_source(self) -> Source:
         return TableSource(self)
+
+    def _frame_source(self) -> Source:
+        return TableSource(self, is_local=self.consistency == "local")
 
     def __reduce__(self) -> tuple[Any, ...]:
         return _reopened, (self.client.settings, self.name, self.id)

@@ -22,6 +22,7 @@ from kudu_storage import schema_of
 from kudu_storage.client import aio
 from kudu_storage.client.cluster.masters import Masters
 from kudu_storage.errors import InvalidArgument, KuduTimedOut
+from kudu_storage.query.source import ReadPoint
 from sim.cluster.admin import call_server
 from sim.cluster.local_cluster import Machines, SimulatedCluster
 
@@ -104,6 +105,7 @@ LOCAL_READS = {
     "contains": lambda table, price, **options: (table.contains(1, **options), True),
     "count": lambda table, price, **options: (table.count(**options), 1),
     "scanner": lambda table, price, **options: (table.scanner(**options).to_rows(), [(1, price)]),
+    "scan": lambda table, price, **options: (table.scan(columns="price", **options).to_rows(), [(price,)]),
 }
 
 
@@ -246,6 +248,19 @@ def test_without_a_majority_a_read_fails_with_advice_that_works(cluster, client,
         table.upsert((1, 1))
         assert runner.run(tables["asyncio"].get(1)) == (1, 1)
         runner.run(reader.close())
+
+
+@pytest.mark.slow
+def test_the_lazy_frames_and_datasets_of_a_local_table_need_no_majority(cluster, client):
+    table, local = create_prices(client), client.table("prices", consistency="local")
+    time.sleep(2)       # The followers learn that the write is committed.
+    assert local.count() == 1
+    cluster.kill(cluster.leader(table), others(cluster, cluster.leader(table))[0], *cluster.masters)
+    source = local._frame_source()      # Their engines' threads cannot run on the simulated kernel.
+    for part in source, *source.split(()):
+        assert [row for block in part.scan(["price"], (), None, ReadPoint()) for row in block.to_rows()] == [(0,)]
+    with pytest.raises(KuduTimedOut):
+        list(local._scan_source().scan(["price"], (), None, ReadPoint()))
 
 
 @pytest.mark.slow
