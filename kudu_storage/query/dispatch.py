@@ -16,6 +16,7 @@ from kudu_storage.query.ddl.refusals import may_be_refused
 from kudu_storage.query.dml.conversions import without_zone
 from kudu_storage.query.dml.parser import Change, Insert, parse_dml
 from kudu_storage.query.dml.placeholders import combined, values_by_name, with_zones_checked
+from kudu_storage.query.exports import closed_to_others, export_path
 from kudu_storage.query.outside_values import places_without_zone
 from kudu_storage.query.rounded_inputs import has_nanoseconds, with_exact_times
 from kudu_storage.query.row_stream import add_outcome
@@ -61,7 +62,8 @@ class Dispatcher:
             values = with_zones_checked(values)
         if not is_many and has_nanoseconds(values) and script.statements and script.statements[-1].kind is Kind.QUERY:
             script = self._with_exact_times(script, values)
-        if not any(self._may_be_kudus(one) or one.descriptions or may_be_refused(one) for one in script) and not (
+        if not any(self._may_be_kudus(one) or one.descriptions or may_be_refused(one) or export_path(one)
+                   for one in script) and not (
                 len(script.statements) > 1 and not is_many and (
                     names_pipe(script.statements[-1], values) or any(one.kind in TRANSACTION_KINDS for one in script))):
             return finish(Remainder(script, values))
@@ -76,6 +78,8 @@ class Dispatcher:
                 self._connection.execute(Script.of(statement)).complete()
                 done_count += 1
                 self._check_interrupt()
+            if export_path(last):
+                return self._export(last, (values or ()) if is_many else [values], finish, is_many=is_many)
             return finish((self._run_repeatedly if is_many else self._run_one)(last, values))
         except BaseException as error:
             if earlier:
@@ -112,6 +116,17 @@ class Dispatcher:
         if self._may_be_kudus(statement) and (definition := parse_ddl(statement, self._is_duckdbs)):
             return self._run_ddl(statement, definition, values)
         return Remainder(self._with_descriptions(statement), values)
+
+    def _export(self, statement: SqlStatement, value_sets: Any, finish: Callable[[Remainder], Any], *,
+                is_many: bool) -> Any:
+        def evaluate(query: str, values: object) -> object:
+            return self._connection.execute(query, values).fetchall()[0][0]
+
+        result = None
+        for given in value_sets:
+            with closed_to_others(statement, given, evaluate) as (changed, values):
+                result = finish(Remainder(self._with_descriptions(changed), [values or ()] if is_many else values))
+        return result
 
     def _run_ddl(self, statement: SqlStatement, definition: Statement, values: object) -> Remainder:
         if not hasattr(self._catalog, "run_ddl"):

@@ -53,7 +53,7 @@ class Description(NamedTuple):
 
 def writes_in(statement: Reader) -> Iterator[Write]:
     """Yield the writes. One may begin a statement, follow EXPLAIN, PREPARE or WITH, or be inside a WITH clause."""
-    start, tokens = _without_wrapper(statement.copy()).position, statement.tokens
+    start, tokens = without_wrapper(statement.copy()).position, statement.tokens
     for index, token in enumerate(tokens):
         if token.word in _VERBS and (index == start or tokens[index - 1].word in ("(", ")")):
             with suppress(InvalidArgument):     # the word is a name, or DuckDB reports a syntax error
@@ -61,7 +61,8 @@ def writes_in(statement: Reader) -> Iterator[Write]:
                     yield write._replace(position=index)
 
 
-def _without_wrapper(rest: Reader) -> Reader:
+def without_wrapper(rest: Reader) -> Reader:
+    """Remove PREPARE or EXPLAIN from the front of a statement, and all of it if it is only explained."""
     if rest.take("prepare"):
         rest.take_until("as")
         rest.take("as")
@@ -106,7 +107,7 @@ def _write(rest: Reader, *, is_first: bool) -> Write | None:
 
 def database_copy(statement: Reader) -> DatabaseCopy | None:
     """Return what an EXPORT DATABASE, IMPORT DATABASE or COPY FROM DATABASE reads and fills."""
-    rest = _without_wrapper(statement.copy())
+    rest = without_wrapper(statement.copy())
     with suppress(InvalidArgument):
         if rest.take("export database"):
             return DatabaseCopy("EXPORT DATABASE", rest.dotted_name() if rest.sees_later("to") else [], None)
