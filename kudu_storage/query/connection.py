@@ -27,9 +27,10 @@ from kudu_storage.query.ddl.refusals import may_be_refused, refuse
 from kudu_storage.query.dispatch import Dispatcher, Remainder
 from kudu_storage.query.duckdb_protocol import joined_class, scan_base
 from kudu_storage.query.duckdb_scan import BindWatch, DuckDbScan
+from kudu_storage.query.file_types import FileRead, as_asked_for, csv_reads_in
 from kudu_storage.query.interrupts import interruptible
 from kudu_storage.query.planner import Definitions, Planner, copied_values
-from kudu_storage.query.relations import intercepted
+from kudu_storage.query.relations import intercepted, is_relation
 from kudu_storage.query.single_run import bound_when_run, names_pipe, refuse_stored_pipe
 from kudu_storage.query.snapshots import Snapshots
 from kudu_storage.query.source import Catalog, Source
@@ -155,7 +156,11 @@ class SqlConnection:
                                           lambda unbound: unbound.materialize())
                 relation = relation.set_alias(options["alias"]) if options.get("alias") else relation
             else:
-                relation = self._run(script, lambda: self._connection.sql(script.source, params=rest.values, **options))
+                relation = self._run(script, lambda: self._connection.sql(script.source, params=rest.values, **options),
+                                     values=rest.values)
+                if relation is not None and script.statements[-1].kind is Kind.QUERY:
+                    self._note_files(relation, self._database.definitions.csv_reads_in(script.statements[-1],
+                                                                                       rest.values))
             if relation is not None and rest.values is not None:
                 self._values[relation] = copied_values(rest.values)
             return intercepted(relation, self._call_relation)
@@ -199,7 +204,7 @@ class SqlConnection:
         refuse_write(Write("create", [view_name], "view"), self._scope())
         self._connection.register(view_name, python_object)
         self._shadowed.add(fold(view_name))
-        self._database.definitions.csv_reads.pop(fold(view_name), None)
+        self._name_files(view_name, python_object)
         self._database.definitions.outside_names.add(fold(view_name))
         if (type(python_object).__module__.partition(".")[0], type(python_object).__name__) not in _FRAMES:
             self._database.definitions.opaque_names.add(fold(view_name))
@@ -256,6 +261,10 @@ class SqlConnection:
         @functools.wraps(member)
         def call(*arguments: Any, **options: Any) -> Any:
             result = interruptible(lambda: member(*arguments, **options), self._connection)
+            if name in ("read_csv", "from_csv_auto", "table_function"):
+                reads = csv_reads_in(script_of(result.sql_query()).statements[0])
+                self._note_files(result, [read if name == "table_function" else as_asked_for(read, options)
+                                          for read in reads])
             return self if result is self._connection else intercepted(result, self._call_relation)
 
         return call
@@ -271,7 +280,8 @@ class SqlConnection:
             return
         query = script.source
         run = functools.partial(self._connection.executemany if is_many else self._connection.execute, query, values)
-        self._run(script, self._planned(query, values, run) if isinstance(query, str) and not is_many else run)
+        self._run(script, self._planned(query, values, run) if isinstance(query, str) and not is_many else run,
+                  values=None if is_many else values)
 
     def _run_once(self, statement: SqlStatement, text: str, values: object, start: Callable[[Any], Any],
                   condition: str = "true", selected: str = "*") -> Any:
@@ -319,16 +329,44 @@ class SqlConnection:
         self._is_read_whole &= method in READS_WHOLE
         texts = [argument for argument in arguments if isinstance(argument, str)]
         if method == "query" and len(texts) == 2:
-            return self._run(script_of(texts[1]), run, alias=texts[0])
+            script, definitions = script_of(texts[1]), self._database.definitions
+            hidden = definitions.csv_reads_of([fold(texts[0])])
+            self._name_files(texts[0], relation)
+            try:
+                return self._note_files(self._run(script, run, alias=texts[0]),
+                                        [read for one in script for read in definitions.csv_reads_in(one, None)])
+            finally:
+                definitions.csv_reads[fold(texts[0])] = hidden
         if method in _RELATION_WRITES and texts:
             name = ".".join(part if part.startswith('"') else quote(part) for part in _NAME_PART.findall(texts[0]))
             body = f" AS {relation.sql_query()}" if method.endswith("view") else ""
-            return self._run(script_of(f"{_RELATION_WRITES[method]} {name}{body}"), run)
+            script = script_of(f"{_RELATION_WRITES[method]} {name}{body}")
+            result = self._run(script, run)
+            for write in script.statements[0].writes if method != "insert_into" else ():
+                self._name_files(write.target[-1], relation)
+            return self._note_files(result, self._files_of(relation))
         for text in texts:
             self._order_if_needed(script_of(f"{method} {text}"))
         if method in _RELATION_RUNS:
             run = self._planned(import_duckdb().DuckDBPyRelation.sql_query(relation), self._values.get(relation), run)
-        return self._call(run)
+        reads = [read for one in (relation, *arguments) for read in self._files_of(one)]
+        return self._note_files(self._call(run), reads)
+
+    def _files_of(self, relation: Any) -> list[FileRead]:
+        """Return the CSV files behind a relation, which a write examines (csv_guesses.py). Other objects have none."""
+        known = self._database.definitions.relation_reads
+        return known.get(relation, []) if known and is_relation(relation) else []
+
+    def _note_files(self, result: Any, reads: list[FileRead]) -> Any:
+        if reads and is_relation(result):
+            self._database.definitions.relation_reads[result] = reads
+        return result
+
+    def _name_files(self, name: str, relation: Any) -> None:
+        if reads := self._files_of(relation):
+            self._database.definitions.note_csv_reads(fold(name), relation.sql_query(), reads)
+        else:
+            self._database.definitions.csv_reads.pop(fold(name), None)
 
     def _planned(self, text: str, values: object, run: Callable[[], Any]) -> Callable[[], Any]:
         """Return a function for _call() that tells the scans which rows a query needs, and then runs it."""
@@ -368,12 +406,12 @@ class SqlConnection:
                     writes.append(write)
         return writes, scope
 
-    def _run(self, script: Script, run: Callable[[], Any], alias: str | None = None) -> Any:
+    def _run(self, script: Script, run: Callable[[], Any], alias: str | None = None, values: object = None) -> Any:
         """Prepare for a script's statements, and call `run`. In them, `alias` is the name of a relation."""
         writes, scope = self._checked_writes(script, self._scope())
         tables, kinds = scope.tables, {statement.kind for statement in script}
         for statement in script:
-            self._database.definitions.note(statement)
+            self._database.definitions.note(statement, values if statement.placeholders else None)
         names = {name for statement in script for name in statement.names if alias is None or fold(name) != fold(alias)}
         calls = {name for statement in script for name in statement.calls}
         failures = self._update_views(self._names.resolve(names, tables, calls), tables)

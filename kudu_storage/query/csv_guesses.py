@@ -3,26 +3,46 @@
 G1  A guess that leaves out a line or changes a value fails the statement, and the error names the option for it.
 G2  A column that is only stored is read as text, and converted by the table's column.
 G3  Any other column has DuckDB's type, and is refused if that type changes one of its values.
+G4  A first line is a header only if the statement says so, needs its names, or could not store it as a row.
 """
+import glob
 import os
 import re
 import shutil
 import tempfile
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import ExitStack
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from functools import partial
 from typing import Any, Final
 
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.process.extras import import_duckdb
-from kudu_storage.query.file_types import FileRead, computed_names, csv_reads_in, may_read_text_file, with_changed_reads
+from kudu_storage.query.file_types import (
+    METHOD_ARGUMENTS,
+    ColumnNames,
+    FileRead,
+    computed_names,
+    csv_reads_in,
+    list_of,
+    may_read_text_file,
+    names_in,
+    printed_names,
+    struct_of,
+    with_changed_reads,
+)
 from kudu_storage.query.single_run import is_pipe
 from kudu_storage.query.sql_text import SqlStatement, fold, literal, quote, script_of
 from kudu_storage.query.syntax import Query
 from kudu_storage.schema.schema import ColumnSchema
 lazy from kudu_storage.query.connection import SqlConnection
 
-_NUMBER: Final = re.compile(r"[-+]?\d[-\d.,/: ]*")
+# A folded cell that is no number and no time, and does not stand for a missing value either.
+_WORD: Final = re.compile(r"(?!(null|nil|none|missing|unknown|undefined|n[./]?[adt]\.?|nan|nat|inf|infinity|epoch)$)"
+                          r"[^\W\d].*")
+_TRUTHS: Final = frozenset({"true", "false", "t", "f", "yes", "no", "y", "n", "on", "off"})
+_TEXT_TYPES: Final = ("STRING", "VARCHAR", "BINARY")
+_IN_PYTHON: Final = {**METHOD_ARGUMENTS, "true": "True", "false": "False", "''''": '"\'"'}
 _REJECTS: Final = frozenset({"ignore_errors", "store_rejects", "rejects_table"})
 _FORMAT_OPTIONS: Final = {"DATE": "dateformat", "TIMESTAMP": "timestampformat"}
 _NUMBER_OPTIONS: Final = {"BIGINT": {"thousands"}, "DOUBLE": {"thousands", "decimal_separator"}}
@@ -30,9 +50,9 @@ _NUMBER_OPTIONS: Final = {"BIGINT": {"thousands"}, "DOUBLE": {"thousands", "deci
 _DIGITS: Final = r"trim(regexp_replace({}, '[eE].*|\D', '', 'g'), '0')"
 _YEAR_LAST: Final = r"'^\s*(\d\d?)[-/ ](\d\d?)[-/ ]\d{{4}}'"
 _FIRST, _SECOND = (f"TRY_CAST(regexp_extract({{0}}, {_YEAR_LAST}, {group}) AS INT)" for group in (1, 2))
+# `{1}` has the days and months of all columns that are read in the same order.
 _AMBIGUOUS_DATE: Final = (r"coalesce(min({0}) FILTER (regexp_matches({0}, '^\s*(\d\d?[-/. ]){{2}}\d\d?(\D|$)')), "
-                          f"CASE WHEN max(greatest({_FIRST}, {_SECOND})) <= 12 THEN min({{0}}) FILTER "
-                          f"({_FIRST} <> {_SECOND}) END)")
+                          f"CASE WHEN max(greatest({{1}})) <= 12 THEN min({{0}}) FILTER ({_FIRST} <> {_SECOND}) END)")
 _NANOSECONDS: Final = r"min({0}) FILTER (regexp_matches({0}, ':\d\d\.\d{{6}}0*[1-9]'))"
 _FRACTION: Final = "min({0}) FILTER (TRY_CAST({0} AS DOUBLE) % 1 <> 0)"
 _DOUBLE: Final = "TRY_CAST(replace({0}, ',', '.') AS DOUBLE)"
@@ -45,28 +65,41 @@ _SHORTEST, _PRINTED = (
 
 def without_guesses(connection: SqlConnection, statement: SqlStatement, text: str, values: Mapping[str, object],
                     stored: Collection[ColumnSchema] | None, copies: ExitStack) -> tuple[str, Mapping[str, object]]:
-    """Return the query and its values, with files that are read as G1 to G3 say."""
+    """Return the query and its values, with files that are read as G1 to G4 say."""
     database = connection._database
     if not may_read_text_file(statement) and not database.definitions.csv_reads_of(statement.words):
         return text, values
 
-    def values_of(query: str) -> dict[str, object]:
-        return {name: values[name] for name in script_of(query).statements[0].placeholders}
+    def values_of(query: str, given: Mapping[str, object] | None = None) -> dict[str, object]:
+        return {name: (given or values)[name] for name in script_of(query).statements[0].placeholders}
 
-    def fetch(query: str) -> Any:
-        return connection._call(lambda: connection._connection.sql(query, params=values_of(query)).fetchall())
+    def fetch(query: str, given: Mapping[str, object] | None = None) -> Any:
+        return connection._call(lambda: connection._connection.sql(query, params=values_of(query, given)).fetchall())
 
-    root, tables = database.definitions.tree_of(text), {*map(fold, connection._scope().tables)}
-    reads = CsvReads(fetch, statement.words, computed_names(root) if root else None, stored, copies,
-                     database.may_spill)
+    root, tables = database.definitions.tree_of(text), {fold(name): name for name in connection._scope().tables}
+    query = Query(root or {})
+    used = {*query.references, *(fold(write.target[-1]) for write in statement.writes)}
+    schemas = {name: connection._catalog.open(tables[name]).schema for name in tables.keys() & used}
+    columns = {name: {*map(fold, schema.names)} for name, schema in schemas.items()}
+    names = names_in(text, root, columns)
+    if stored is None:      # The query must have the new table's key.
+        key = statement.reader()
+        key.take_until("key")
+        if key.take("key") and key.word == "(":
+            names = names.joined(ColumnNames(frozenset(fold(token.text) for token in key.take_parentheses().tokens)))
+    words = {fold(token.text) for token in script_of(text).statements[0].tokens}
+    compared = [column for name, schema in schemas.items() for column in schema
+                if name in query.references and fold(column.name) in words]
+    reads = CsvReads(fetch, names, computed_names(root) if root else None, printed_names(root or {}), stored,
+                     [column.type.name for column in {one.name: one for one in (*compared, *(stored or ()))}.values()],
+                     set().union(*columns.values()), copies, database.may_spill)
     if root is None:        # A PIVOT has no tree.
-        fixed = [*database.definitions.csv_reads_of(statement.words - tables), *csv_reads_in(statement)]
+        fixed = [*database.definitions.csv_reads_of(statement.words.difference(tables)), *csv_reads_in(statement)]
     else:
-        query = Query(root)
         fixed = database.definitions.csv_reads_of({*query.references, *query.functions} - {*query.ctes, *tables})
         text = with_changed_reads(text, root, {*tables, *connection._shadowed, *query.ctes}, reads.settled)
     for read in fixed:
-        reads.check(read)
+        replace(reads, fetch=partial(fetch, given=read.values), names=names.joined(read.names)).check(read)
     return text, values_of(text)
 
 
@@ -87,16 +120,22 @@ class CsvReads:
 
     Attributes:
         fetch: Returns the rows of a query, which may have the statement's placeholders.
-        words: The folded words of the statement.
+        names: The names in the statement's query.
         computed: The result of computed_names().
+        printed: The result of printed_names().
         stored: The columns that the statement writes. A new table has none yet.
+        kinds: The types of those, and of the columns that it reads from Kudu's tables.
+        columns: The folded names of all columns of its Kudu tables.
         copies: Closes the copies of pipes, which are on disk if `may_spill`, and otherwise in memory.
     """
 
     fetch: Callable[[str], list[Any]]
-    words: Collection[str]
+    names: ColumnNames
     computed: Collection[str] | None
+    printed: Collection[str]
     stored: Collection[ColumnSchema] | None
+    kinds: Sequence[str]
+    columns: Collection[str]
     copies: ExitStack
     may_spill: bool
 
@@ -106,9 +145,15 @@ class CsvReads:
             return read.of_all_rows()
         if any(map(is_pipe, paths := self._paths(read))):
             paths = [self._copy(path) if is_pipe(path) else path for path in paths]
-            read = read._replace(path=f"[{', '.join(map(literal, paths))}]")
+            read = read._replace(path=list_of(map(glob.escape, paths)))
         if not (files := list(self._files(read.of_all_rows(), paths))):
             return read.of_all_rows()
+        if empty := {file.path for file in files if self._is_empty(file)}:      # They lack the columns of `types`.
+            if len(empty) == len(files):
+                return read.of_all_rows()
+            files = [file for file in files if file.path not in empty]
+            paths = [path for path in paths if path not in empty]
+            read = read._replace(path=list_of(map(glob.escape, paths)))
         typed = {name for file in files for name in file.types if self._needs_type(file, name)}
         for file in files:
             self._check_values(file, typed)
@@ -116,15 +161,20 @@ class CsvReads:
         if types := {name: kind if self._is_chosen(file, name) else "VARCHAR"
                      for file in files[:None if "union_by_name" in options else 1] for name, kind in file.types.items()
                      if "columns" not in options and (name not in typed or self._is_chosen(file, name))}:
-            options["types"] = _struct(types)
+            options["types"] = struct_of(types)
         if typed or len(files) < len(paths) or any(file.dialect != files[0].dialect for file in files):
             return read._replace(options=options).of_all_rows()
         return read._replace(options={**files[0].dialect, **options})       # This saves a second pass over all rows.
 
     def check(self, read: FileRead) -> None:
         """Examine a call that cannot be changed, such as that in a view (G1, G3)."""
-        for file in self._files(read, [path for path in self._paths(read) if not is_pipe(path)]):
-            self._check_values(file, file.types)
+        try:
+            for file in self._files(read, [path for path in self._paths(read) if not is_pipe(path)]):
+                self._check_values(file, file.types)
+        except InvalidArgument as error:
+            if read.is_method and error.advice:
+                error.advice = re.sub(r"\w+|''''", lambda word: _IN_PYTHON.get(word[0], word[0]), error.advice)
+            raise
 
     def _rows(self, query: str) -> list[Any]:
         """Return no rows if the file or an option is wrong, which the statement itself reports."""
@@ -166,13 +216,20 @@ class CsvReads:
                             f"{option} = {otherwise}"))
                 yield file
 
+    def _lines(self, file: _File) -> str:
+        decoding = {name: value for name, value in file.read.options.items() if name in ("encoding", "compression")}
+        return FileRead("read_csv", literal(file.path), {
+            **decoding, "columns": "{line: 'VARCHAR'}", "delim": "chr(1)", "quote": "''", "header": "false",
+            "auto_detect": "false", "strict_mode": "false"}).sql()
+
+    def _is_empty(self, file: _File) -> bool:
+        return len(file.types) == 1 and self._rows(
+            f"SELECT EXISTS (FROM {self._lines(file)} WHERE line IS NOT NULL)") == [(False,)]
+
     def _guesses(self, file: _File, delimiter: str, skipped_count: int) -> Iterator[tuple[str, str, str]]:
         """Yield the option for each guess, its description, and the value that rejects it."""
         path, dialect = file.path, file.dialect
-        decoding = {name: value for name, value in file.read.options.items() if name in ("encoding", "compression")}
-        by_line = FileRead("read_csv", literal(path), {**decoding, "columns": "{line: 'VARCHAR'}", "delim": "chr(1)",
-                                                       "quote": "''", "header": "false", "auto_detect": "false"})
-        lines = [line or "" for line, in self._rows(f"FROM {by_line.sql()} LIMIT {skipped_count + 1}")] or ["?"]
+        lines = [line or "" for line, in self._rows(f"FROM {self._lines(file)} LIMIT {skipped_count + 1}")] or ["?"]
         if skipped_count and "".join(lines[:skipped_count]).strip():
             yield "skip", f"the rows of {path} begin only after line {skipped_count}", "0"
         if dialect["comment"] != "''":
@@ -181,14 +238,32 @@ class CsvReads:
             yield "quote", f"the apostrophes in {path} are quotes, and no part of its values", "'\"'"
         if len(file.types) == 1 and (mark := re.match(r'[^"]*?([,;|\t])', lines[-1])):
             yield "delim", f"{path} has only one column, because its lines differ in their fields", literal(mark[1])
-        cells = [fold(cell.strip(' "')) for cell in lines[-1].split(delimiter)]
-        # A header shows by a column's name, or by text above numbers or dates.
-        names = {name for cell in cells if not _NUMBER.fullmatch(cell) for name in (cell, cell.replace(" ", "_"))}
-        known = {*self.words, *(fold(column.name) for column in self.stored or ())} - {""}
-        if dialect["header"] == "true" and names.isdisjoint(known) and (
-                {*file.types.values()} == {"VARCHAR"} or any(map(_NUMBER.fullmatch, cells))):
+        for other in ";\t" if delimiter == "," and len(file.types) > 1 else "":
+            if len(_cells(lines[-1], other)) == len(file.types) and self._rows(
+                    f"SELECT bool_and(contains(line, {literal(other)})) FROM {self._lines(file)}") == [(True,)]:
+                yield "delim", f"commas separate the fields of {path}, although each line has {other!r}", literal(other)
+        if dialect["header"] == "true" and "header" not in file.read.options and not self._is_empty(file) \
+                and not self._is_header(file, _cells(lines[-1], delimiter)):
             yield "header", f"the line {lines[-1]!r:.80} of {path} is a header, and no row", (
                 "false, or skip if it is a title")
+
+    def _is_header(self, file: _File, cells: list[str]) -> bool:
+        """Whether the first line is certain to be no row (G4)."""
+        found = {fold(name) for name in file.types if not re.fullmatch(r"column\d+", name)}
+        is_renamed = not {"names", "column_names", "columns"}.isdisjoint(file.read.options)
+        if not is_renamed and not found.isdisjoint(self.names.taken - self.names.given):
+            return True     # The query would fail without it.
+        known = {*self.columns, *self.names.given, *(found if is_renamed else ())}
+        names = {cell if cell in known else cell.lstrip("# ").replace(" ", "_") for cell in cells} - {""}
+        stored = {fold(column.name) for column in self.stored or ()}
+        if (names and names <= known) or (len(stored) > 1 and stored <= names):
+            return True
+        # Whichever columns the cells are for, one of the words is for a column that takes no text.
+        kinds = self.kinds
+        above = [kind for cell, kind in zip(cells, file.types.values(), strict=False)
+                 if _WORD.fullmatch(cell) and not ("BOOL" in kinds and cell in _TRUTHS)]
+        return len(cells) == len(file.types) and bool({*above} - {"VARCHAR"}) and (
+            len(above) > sum(kind in _TEXT_TYPES for kind in kinds) + max(len(cells) - len(kinds), 0))
 
     # -- values (G2, G3) -----------------------------------------------------------------------------------------------
     def _is_chosen(self, file: _File, name: str) -> bool:
@@ -215,7 +290,8 @@ class CsvReads:
         as_text = FileRead("read_csv", literal(file.path), {
             **file.dialect, **{name: value for name, value in file.read.options.items() if name not in left_out},
             "types": str(["VARCHAR"] * len(file.types))})
-        aggregates = ", ".join(aggregate.format(quote(name)) for name, aggregate, _, _ in checks)
+        aggregates = ", ".join(aggregate.format(quote(name), _days_and_months(file, name))
+                               for name, aggregate, _, _ in checks)
         for cells in self._rows(f"SELECT {aggregates} FROM {as_text.sql()} AS file "
                                 f"({', '.join(map(quote, file.types))})"):
             for cell, (name, _, guess, advice) in zip(cells, checks, strict=True):
@@ -234,7 +310,10 @@ class CsvReads:
                 if (found := file.formats[kind]) else "dateformat or timestampformat in read_csv()")
         if is_chosen:
             return
-        advice = f"types = {_struct({name: kind})} in read_csv() to accept that, or else a type that keeps them"
+        advice = f"types = {struct_of({name: kind})} in read_csv() to accept that, or else a type that keeps them"
+        if fold(name) in self.printed and kind in ("BIGINT", "DOUBLE", "BOOLEAN"):
+            yield f"min({{0}}) FILTER (trim({{0}}) <> TRY_CAST({{0}} AS {kind})::VARCHAR)", (
+                f"the type {kind}, which is printed differently,"), advice.replace("a type that keeps them", "VARCHAR")
         guess = f"the type {kind}, which loses digits,"
         if kind.startswith("TIMESTAMP"):
             yield _NANOSECONDS, guess, advice
@@ -244,5 +323,14 @@ class CsvReads:
             yield _SHORTEST if self.stored else _PRINTED, guess, advice
 
 
-def _struct(types: Mapping[str, str]) -> str:
-    return "{" + ", ".join(f"{literal(name)}: {literal(kind)}" for name, kind in types.items()) + "}"
+def _cells(line: str, delimiter: str) -> list[str]:
+    """Return the folded fields of a line, without their quotes."""
+    plain = re.sub(r'"[^"]*"', lambda quoted: quoted[0].replace(delimiter, "_"), line)
+    return [fold(cell.strip(' "')) for cell in plain.split(delimiter)]
+
+
+def _days_and_months(file: _File, name: str) -> str:
+    """Return the first two numbers of each column whose dates DuckDB reads in the same order as those of this one."""
+    orders = {other: (file.formats.get(kind) or "")[:2] for other, kind in file.types.items()}
+    return ", ".join(number.format(quote(other)) for other, order in orders.items() for number in (_FIRST, _SECOND)
+                     if other == name or (order and order == orders[name]))

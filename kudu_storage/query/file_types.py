@@ -4,11 +4,12 @@ By default DuckDB infers types from the first 20,480 rows. If those have only in
 """
 import os
 import re
-from collections.abc import Callable, Collection, Iterator, Mapping
-from typing import Final, NamedTuple
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from itertools import pairwise
+from typing import Any, Final, NamedTuple
 
 from kudu_storage.query.sql_text import Reader, SqlStatement, fold, literal, quote, script_of
-from kudu_storage.query.syntax import Node, Query, nodes_in
+from kudu_storage.query.syntax import Node, Query, call_of, columns_in, nodes_in
 
 _READERS: Final = frozenset({"read_csv", "read_csv_auto", "read_json", "read_json_auto", "read_ndjson",
                              "read_ndjson_auto"})
@@ -19,14 +20,38 @@ _OWN_CHOICES: Final = frozenset({"sample_size", "all_varchar", "columns", "auto_
                                  "store_rejects", "rejects_table"})
 _SYNONYMS: Final = {"sep": "delim", "separator": "delim", "delimiter": "delim", "date_format": "dateformat",
                     "timestamp_format": "timestampformat", "dtypes": "types", "column_types": "types"}
+# The arguments of a connection's read_csv() that have other names in SQL, and the options that it fills in itself.
+METHOD_ARGUMENTS: Final = {"skip": "skiprows", "quote": "quotechar", "escape": "escapechar", "delim": "delimiter",
+                           "new_line": "lineterminator", "dateformat": "date_format",
+                           "timestampformat": "timestamp_format", "types": "dtype"}
+_DETECTED: Final = frozenset({*METHOD_ARGUMENTS, "comment", "header", "columns", "auto_detect"})
+
+
+class ColumnNames(NamedTuple):
+    """The folded names by which queries take columns from their inputs, and those that they give to columns."""
+
+    taken: frozenset[str] = frozenset()
+    given: frozenset[str] = frozenset()
+
+    def joined(self, other: ColumnNames) -> ColumnNames:
+        return ColumnNames(self.taken | other.taken, self.given | other.given)
 
 
 class FileRead(NamedTuple):
-    """A call of a reader, with the SQL of its path and of each option's value."""
+    """A call of a reader, with the SQL of its path and of each option's value.
+
+    Attributes:
+        names: Those of the views and relations that the file is read through.
+        values: Those of its placeholders, if it is from an earlier statement.
+        is_method: Whether it is a call of the connection's read_csv().
+    """
 
     reader: str
     path: str
     options: Mapping[str, str]
+    names: ColumnNames = ColumnNames()
+    values: Mapping[str, object] | None = None
+    is_method: bool = False
 
     def sql(self) -> str:
         return f"{self.reader}({', '.join([self.path, *map(' := '.join, self.options.items())])})"
@@ -45,11 +70,36 @@ def may_read_text_file(statement: SqlStatement) -> bool:
 def csv_reads_in(statement: SqlStatement) -> Iterator[FileRead]:
     """Yield the CSV files that the tokens show, for a statement that has no syntax tree."""
     for place, token in enumerate(statement.tokens[1:], 1):
-        if token.word in ("read_csv", "read_csv_auto") and (read := _call(statement.reader().at(place))):
+        if token.kind != "string" and fold(token.text) in ("read_csv", "read_csv_auto") and (
+                read := _call(statement.reader().at(place))):
             yield read
         elif token.is_quoted and statement.tokens[place - 1].word in ("from", "join", "pivot", "unpivot") and (
                 file := _FILE.search(fold(token.text))) and file.lastgroup == "read_csv":
             yield FileRead("read_csv", literal(token.text), {})
+
+
+def as_asked_for(read: FileRead, arguments: Mapping[str, Any]) -> FileRead:
+    """Return the call that a connection's read_csv() got. Its relation has DuckDB's guesses as if they were given."""
+    given = {_SYNONYMS.get(name, name) for name, value in arguments.items() if value is not None}
+    if arguments.get("auto_detect") is False:
+        return read
+    options = {name: value for name, value in read.options.items() if name not in _DETECTED
+               or (name != "auto_detect" and not given.isdisjoint((name, METHOD_ARGUMENTS.get(name))))}
+    if isinstance(types := arguments.get("dtype"), Mapping):
+        options["types"] = struct_of(types)
+    elif types:
+        options["types"] = list_of(types)
+    if names := arguments.get("names"):
+        options["names"] = list_of(names)
+    return read._replace(options=options, is_method=True)
+
+
+def struct_of(types: Mapping[str, object]) -> str:
+    return "{" + ", ".join(f"{literal(name)}: {literal(str(kind))}" for name, kind in types.items()) + "}"
+
+
+def list_of(texts: Iterable[object]) -> str:
+    return f"[{', '.join(literal(str(text)) for text in texts)}]"
 
 
 def with_changed_reads(text: str, root: Node, tables: Collection[str], change: Callable[[FileRead], FileRead]) -> str:
@@ -92,6 +142,46 @@ def _named(parts: list[str], known: Collection[str]) -> FileRead | None:
             len(parts) > 1 and not os.path.exists(path)):
         return None
     return FileRead(str(file.lastgroup), literal(path), {})
+
+
+def names_in(text: str, root: Node | None, tables: Mapping[str, Collection[str]]) -> ColumnNames:
+    """Return the names in a query, but take none that may be from `tables`, which has the columns of Kudu's tables."""
+    if root is None:        # a PIVOT
+        tokens = [token for statement in script_of(text) for token in statement.tokens]
+        return ColumnNames(frozenset(fold(name.text) for before, name in pairwise(tokens)
+                                     if before.word in ("on", "by")))
+    options = {id(one) for node in nodes_in(root) if node.get("type") == "TABLE_FUNCTION"
+               and fold(node["function"].get("function_name", "")) in _READERS for one in nodes_in(node["function"])}
+    nodes = [node for node in nodes_in(root) if id(node) not in options]
+    read = [node for node in nodes if node.get("type") == "BASE_TABLE" and fold(node["table_name"]) in tables]
+    qualifiers = {fold(node.get("alias") or node["table_name"]) for node in read}
+    columns = {name for node in read for name in tables[fold(node["table_name"])]}
+    taken: set[str] = set()
+    given: set[str] = set()
+    for node in nodes:
+        path = [*map(fold, node.get("column_names", ()))]
+        if path and (qualifiers.isdisjoint(path[:-1]) if path[1:] else path[0] not in columns):
+            taken.add(path[-1])
+        taken.update(map(fold, (*node.get("using_columns", ()), *node.get("exclude_list", ()),
+                                *(entry["key"] for entry in node.get("replace_list", ())),
+                                *(entry["key"]["column"] for entry in node.get("rename_list", ())))))
+        given.update(map(fold, (*node.get("column_name_alias", ()), *node.get("aliases", ()))))
+        # In `trim(name) AS name`, the name is still that of an input's column.
+        if "class" in node and "alias" in node and not any(
+                fold(column["column_names"][-1]) == fold(node["alias"]) for column in columns_in(node)):
+            given.add(fold(node["alias"]))
+    return ColumnNames(frozenset(taken), frozenset(given))
+
+
+def printed_names(root: Node) -> set[str]:
+    """Return the folded names of the columns that a query turns into text."""
+    operands = []
+    for node in nodes_in(root):
+        if fold(node.get("type_expr", {}).get("type_name", "")) in ("varchar", "text", "string"):
+            operands.append(node.get("child", {}))
+        elif (call := call_of(node))[0] in ("||", "concat", "concat_ws"):
+            operands += call[1]
+    return {fold(node["column_names"][-1]) for node in operands if "column_names" in node}
 
 
 def computed_names(root: Node) -> set[str] | None:

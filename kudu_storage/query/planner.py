@@ -16,19 +16,22 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from itertools import islice, pairwise
 from typing import Any, Final
+from weakref import WeakKeyDictionary
 
 from kudu_storage.common.limits import KIB
+from kudu_storage.errors import KuduStorageError
 from kudu_storage.process.extras import import_duckdb
 from kudu_storage.query.conditions import And, Condition, Test, is_real, push_down
+from kudu_storage.query.dml.placeholders import values_by_name
 from kudu_storage.query.duckdb_protocol import may_have_collation
 from kudu_storage.query.estimates import filtered_tables
-from kudu_storage.query.file_types import FileRead, csv_reads_in
+from kudu_storage.query.file_types import ColumnNames, FileRead, csv_reads_in, may_read_text_file, names_in
 from kudu_storage.query.join_keys import JOIN_KEYS_MAX, JoinKeys, KeyQuery
 from kudu_storage.query.needed_rows import needed_rows
 from kudu_storage.query.outside_values import reads_outside
 from kudu_storage.query.snapshots import Snapshots
 from kudu_storage.query.source import NeededRows, Source
-from kudu_storage.query.sql_text import Kind, SqlStatement, fold, script_of
+from kudu_storage.query.sql_text import Kind, SqlStatement, fold
 from kudu_storage.query.syntax import Node, Parameters, Query, placeholders_in
 from kudu_storage.table.predicates import Predicate
 
@@ -73,6 +76,7 @@ class Definitions:
         self.may_have_settings = False    # Another dialect, order or collation rules out push-down (P2).
         self.outside_names: set[str] = set()        # of those that may have values of frames, files or parameters
         self.csv_reads: dict[str, list[FileRead]] = {}      # the files of views, macros and DuckDB's tables, by name
+        self.relation_reads: WeakKeyDictionary[Any, list[FileRead]] = WeakKeyDictionary()    # and of relations
         self._fruitless: dict[int, float] = {}              # by the hash of a key query: when it may run again
         self.text_of = functools.lru_cache(_QUERIES_KEPT)(functools.partial(_text_of, root))
         self.tree_of = functools.partial(_tree_of, root)
@@ -86,7 +90,7 @@ class Definitions:
             self._fruitless.clear()
         self._fruitless[key_query] = time.monotonic() + _FRUITLESS_S
 
-    def note(self, statement: SqlStatement) -> None:
+    def note(self, statement: SqlStatement, values: object = None) -> None:
         """Take note of a statement that is about to run."""
         if statement.kind in _MAY_SET:
             self.may_have_settings = True
@@ -100,12 +104,27 @@ class Definitions:
                 self.outside_names.add(name)
             if write.verb in ("create", "drop"):
                 self.csv_reads.pop(name, None)
-                if write.verb == "create" and (reads := [
-                        *(read for read in csv_reads_in(statement)
-                          if not script_of(read.sql()).statements[0].placeholders),
-                        *self.csv_reads_of(fold(token.text) for before, token in pairwise(statement.tokens)
-                                           if before.word in ("from", "join"))]):
-                    self.csv_reads[name] = reads
+            if write.verb == "create" and (reads := self.csv_reads_in(statement, values)):
+                query = statement.reader()
+                (listed := query.take_until("as")).take_until("(")
+                query.take_any("as table", "as")
+                self.note_csv_reads(name, query.sql(), reads, frozenset(fold(token.text) for token in listed.tokens))
+
+    def note_csv_reads(self, name: str, query: str, reads: Iterable[FileRead],
+                       given: frozenset[str] = frozenset()) -> None:
+        """Take note of the files behind a folded name, which stands for a query, perhaps with given column names."""
+        names = names_in(query, self.tree_of(query), {}).joined(ColumnNames(given=given))
+        self.csv_reads[name] = [read._replace(names=read.names.joined(names)) for read in reads]
+
+    def csv_reads_in(self, statement: SqlStatement, values: object) -> list[FileRead]:
+        """Return the CSV files that a statement reads, also through views, with the values of its placeholders."""
+        reads = self.csv_reads_of(fold(token.text) for before, token in pairwise(statement.tokens)
+                                  if before.word in ("from", "join")) if self.csv_reads else []
+        if may_read_text_file(statement):
+            with suppress(KuduStorageError):        # DuckDB reports wrong parameters.
+                named = values_by_name(statement.placeholders, copied_values(values))
+                reads += [read._replace(values=named) for read in csv_reads_in(statement)]
+        return reads
 
     def csv_reads_of(self, names: Iterable[str]) -> list[FileRead]:
         """Return the CSV files behind the views, macros and tables of DuckDB that have these folded names."""

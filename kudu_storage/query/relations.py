@@ -29,6 +29,11 @@ def intercepted(result: Any, interceptor: Interceptor) -> Any:
     return result
 
 
+def is_relation(value: object) -> bool:
+    """Whether it is a relation of DuckDB, also one that is grouped and awaits its aggregates."""
+    return isinstance(value, import_duckdb().DuckDBPyRelation) or type(value).__name__ == "GroupedRelation"
+
+
 @functools.cache
 def _subclass(base: type) -> type:
     members = {name: getattr(base, name) for name in dir(base) if name in _SPECIAL_METHODS or not name.startswith("_")}

@@ -38,7 +38,14 @@ _TEXT_REASONS: Final = {
     **dict.fromkeys(("order", "short year"), ": write the year first, with four digits, or use strptime()")}
 # Spellings that only DuckDB reads, such as a time zone's name. It writes those values again in the usual way.
 _FURTHER_TIMES: Final = r"^\s*(\d{3}[^.]*(\.\d{0,6}0*(\D.*)?)?|(?i:epoch)\s*)$"
-_FURTHER_INTEGERS: Final = r"^\s*0[xXbB]"
+_PREFIXED: Final = r"CASE WHEN regexp_matches(#1, '^\s*0[xXbB]') THEN TRY_CAST(#1 AS BIGINT) END"
+# R writes 100000 as 1e+05. A spreadsheet writes a capital E, and drops digits of numbers that have twelve or more.
+_WHOLE: Final = r"""CASE WHEN regexp_full_match(#1, '\s*[-+]?[\d.]+(e\+?\d+|E\+?0*(\d|10))\s*')
+    AND len(regexp_extract(#1, '\.(\d*)', 1)) < TRY_CAST(regexp_extract(#1, '(\d+)\s*$', 1) AS INT)
+    THEN TRY_CAST(#1 AS DECIMAL(38, 0)) END"""
+# Programs that print all digits of a DOUBLE write 19.9 as 19.899999999999999.
+_SHORTEST: Final = """CASE WHEN len(#1) > 17 AND trim(#1) IN (printf('%.17g', TRY_CAST(#1 AS DOUBLE)),
+    printf('%.18e', TRY_CAST(#1 AS DOUBLE))) THEN TRY_CAST(#1 AS DOUBLE) END"""
 _FURTHER_REALS: Final = r"^\s*[-+]?((?i:inf|infinity|nan)|[\d_.]{1,38})\s*$"
 _ZONE: Final = "SELECT current_setting('TimeZone')"
 
@@ -169,14 +176,16 @@ class Converter:
     def _respelled(self, texts: Any, faults: Any, column: ColumnSchema) -> Any:
         match self._family(self.type_of(column)):
             case "time":
-                pattern, kind = _FURTHER_TIMES, "TIMESTAMPTZ" if column.type.name != "DATE" else "TIMESTAMP"
+                pattern, value = _FURTHER_TIMES, f"TRY_CAST(#1 AS TIMESTAMP{'TZ' * (column.type.name != 'DATE')})"
             case "integer":
-                pattern, kind = _FURTHER_INTEGERS, "BIGINT"
+                pattern, value = "", f"coalesce({_WHOLE}, {_PREFIXED})"
+            case "decimal":
+                pattern, value = "", f"coalesce(({_WHOLE})::VARCHAR, ({_SHORTEST})::VARCHAR)"
             case "real":
-                pattern, kind = _FURTHER_REALS, "DOUBLE"
+                pattern, value = _FURTHER_REALS, "TRY_CAST(#1 AS DOUBLE)"
             case _:
                 return None
-        usual = self._evaluated(f"replace(TRY_CAST(#1 AS {kind})::VARCHAR, '-nan', 'nan')", texts).cast(texts.type)
+        usual = self._evaluated(f"replace({value}::VARCHAR, '-nan', 'nan')", texts).cast(texts.type)
         applies = self._compute.and_(faults.cast("bool"), self._compute.match_substring_regex(texts, pattern))
         return self._compute.coalesce(self._compute.if_else(applies, usual, texts), texts)
 

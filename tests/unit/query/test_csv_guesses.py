@@ -1,6 +1,7 @@
 """A statement stores what a CSV file says, or fails with the option that settles DuckDB's guess."""
 from __future__ import annotations
 
+import ast
 import gzip
 import os
 import re
@@ -18,7 +19,7 @@ duckdb = pytest.importorskip("duckdb")
 pytestmark = [pytest.mark.frames, pytest.mark.real_kernel]
 LONG = "0.10000000000000000001"
 COLUMNS = {"id": "string key", "s": "string", "day": "date", "at": "unixtime_micros", "d": "decimal(30, 20)",
-           "g": "double", "i": "int64", "o": "bool"}
+           "g": "double", "i": "int64", "o": "bool", "price": "decimal(9, 2)", "until": "date"}
 # The column, the file, the option that its error names, and the rows with that option.
 GUESSES = [
     ("s", "id,s\n1,x\n#2\n3,Flat #4\n4,y\n", "comment = '#'", [("1", "x"), ("3", "Flat "), ("4", "y")]),
@@ -59,7 +60,7 @@ def load(tablet, database, tmp_path, monkeypatch):
 
     monkeypatch.chdir(tmp_path)
     with SqlConnection(database, TabletCatalog(tablet), None, writable=True) as connection:
-        connection.execute("set TimeZone = 'UTC'")
+        run.connection = connection.execute("set TimeZone = 'UTC'")
         yield run
 
 
@@ -94,6 +95,98 @@ def test_a_guess_is_found_however_the_file_is_named(load, tmp_path, source):
         load("s", "a,x\nb,y\n", f"set variable file = 'f.csv'; insert into t (id, s) from {source}")
 
 
+@pytest.mark.parametrize(("column", "text", "query"), [
+    ("s", "London,SW1A\nOslo,1234\n", "from 'f.csv'"), ("s", "e1,insert\ne2,delete\n", "from 'f.csv'"),
+    ("s", "ann,s\nbob,m\n", "from 'f.csv'"),
+    ("s", "ann,owner\nbob,guest\n", "select k, owner from 'f.csv' f(k, owner)"),
+    ("s", "ann,s\nbob,m\n", "from 'f.csv' where #2 not in (select s from t)"),
+    ("s", "ann,s\nbob,m\n", "select id, s from read_csv('f.csv', names = ['id', 's'])"),
+    ("i", "ann,lee\nbob,ray\n", "select #1, len(#2) from 'f.csv'"), ("i", "bob,\\N\ncy,3\n", "from 'f.csv'"),
+    ("i", "bob,NULL\ncy,3\n", "from 'f.csv'"), ("i", '"Lee, Bob",n/a\ncy,3\n', "from 'f.csv'")])
+def test_a_first_line_that_may_be_a_row_is_not_dropped(load, column, text, query):
+    with pytest.raises(InvalidArgument, match="is a header, and no row"):
+        load(column, text, f"insert into t (id, {column}) {query}")
+
+
+@pytest.mark.parametrize("statement", [
+    "insert into t (id, s) select code, trim(label) as label from 'f.csv'",
+    "insert into t (id, s) select * exclude (note) from 'f.csv'",
+    "insert into t (id) values ('a'); update t set s = label from 'f.csv' f where id = f.code",
+    "create temp view named as select code, label from 'f.csv'; insert into t (id, s) from named",
+    "create temp table whole as from 'f.csv'; insert into t (id, s) select code, label from whole"])
+def test_a_header_whose_names_the_statement_needs_is_not_in_doubt(load, statement):
+    assert load("s", "code,label,note\na,x,y\n", statement) == [("a", "x")]
+
+
+@pytest.mark.parametrize("empty", ["a.csv", "z.csv"])
+def test_an_empty_file_among_others_has_no_rows(load, tmp_path, empty):
+    (tmp_path / empty).touch()
+    (tmp_path / "[f].csv").write_text("id,i\nb,2\n")
+    assert load("i", "id,i\na,1\n", "insert into t (id, i) from '*.csv'") == [("a", 1), ("b", 2)]
+    assert load("i", "", "insert into t (id) from 'f.csv'") == []
+
+
+def test_a_printed_double_fits_a_decimal_but_lost_or_further_digits_do_not(load):
+    statement = "insert into t by name from 'f.csv'"
+    assert load("price", "id,price\na,19.899999999999999\nb,1e+05\n", statement) == [
+        ("a", Decimal("19.9")), ("b", 100_000)]
+    for column, cell in ("price", "19.899999999999998"), ("price", LONG), ("i", "1.23E+15"), ("i", "1.25e+01"):
+        with pytest.raises(duckdb.InvalidInputException, match="may round"):
+            load(column, f"id,{column}\na,{cell}\n", statement)
+
+
+def test_one_column_proves_the_order_of_day_and_month_for_another(load):
+    assert load("until", "id,day,until\na,24/03/2024,01/02/2024\n", "insert into t by name from 'f.csv'") == [
+        ("a", date(2024, 2, 1))]
+
+
+@pytest.mark.parametrize(("cell", "value", "kept"), [
+    ("1.50", "'v' || s", "v1.50"), ("no", "coalesce(s::varchar, '')", "no")])
+def test_a_type_that_changes_a_text_is_refused(load, cell, value, kept):
+    statement = f"insert into t (id, s) select id, {value} from read_csv('f.csv', {{}})"
+    with pytest.raises(InvalidArgument, match=r"(?s)printed differently.*or else VARCHAR"):
+        load("s", f"id,s\na,{cell}\n", statement.format(""))
+    assert load("s", f"id,s\na,{cell}\n", statement.format("types = {'s': 'VARCHAR'}")) == [("a", kept)]
+
+
+def test_a_decimal_comma_is_not_taken_for_the_delimiter(load):
+    statement = "insert into t (id, s) from read_csv('f.csv', header = false, {})"
+    with pytest.raises(InvalidArgument, match="otherwise delim = ';'"):
+        load("s", "a;1,5\n", statement.format(""))
+    assert load("s", "a;1,5\n", statement.format("delim = ';'")) == [("a", "1,5")]
+
+
+@pytest.mark.parametrize("define", [
+    lambda sql: sql.register("r", sql.read_csv("f.csv")), lambda sql: sql.register("r", sql.sql("from 'f.csv'")),
+    lambda sql: sql.from_csv_auto("f.csv").filter("true").create_view("r"),
+    lambda sql: sql.register("r", sql.sql("from read_csv(?)", params=["f.csv"])),
+    lambda sql: sql.register("r", sql.sql("select 'a' as id").join(sql.table_function("read_csv", ["f.csv"]), "id")),
+    lambda sql: sql.register("r", sql.read_csv("f.csv").query("x", "from x")),
+    lambda sql: sql.read_csv("f.csv").query("x", "create temp table r as from x"),
+    lambda sql: sql.execute("create temp table r as from read_csv(?)", ["f.csv"])])
+def test_the_file_behind_a_relation_or_a_parameter_is_examined(load, tmp_path, define):
+    (tmp_path / "f.csv").write_text(text := "id,day\na,03/04/2024\n")
+    define(load.connection)
+    with pytest.raises(InvalidArgument, match="guesses the order of day"):
+        load("day", text, "insert into t by name from r")
+    load.connection.execute("drop table r" if load.connection.sql("from duckdb_tables()").fetchall() else "drop view r")
+    (tmp_path / "f.csv").write_text(text := "id,day\na,2024-04-03\n")
+    define(load.connection)
+    assert load("day", text, "insert into t by name from r") == [("a", date(2024, 4, 3))]
+
+
+@pytest.mark.parametrize(("column", "text", "option", "rows"), GUESSES)
+def test_the_advice_for_a_relation_names_the_argument_of_its_method(load, tmp_path, column, text, option, rows):
+    (tmp_path / "f.csv").write_text(text)
+    sql, statement = load.connection, f"insert into t (id, {column}) select #1::varchar, #2 from r"
+    sql.register("r", sql.read_csv("f.csv"))
+    with pytest.raises(InvalidArgument, match="DuckDB guesses") as refusal:
+        load(column, text, statement)
+    name, value = re.match(r"(\w+) = (.*) in read_csv", refusal.value.advice).groups()
+    sql.register("r", sql.read_csv("f.csv", **{name: ast.literal_eval(value)}))
+    assert load(column, text, statement) == rows
+
+
 def test_a_short_line_does_not_make_each_line_one_value(load):
     text, statement = "id,s\n1,x\n2\n", "insert into t (id) select #1 from read_csv('f.csv', {})"
     with pytest.raises(InvalidArgument, match=r"only one column.*otherwise delim = ','"):
@@ -117,13 +210,16 @@ def test_a_pipe_is_examined_as_a_file_is(load):
 @pytest.mark.parametrize(("column", "text", "options", "values"), [
     ("d", f"id,d\n1,{LONG}\n", "", [Decimal(LONG)]), ("s", "id,s\n1,1.50\n2,1e5\n", "", ["1.50", "1e5"]),
     ("s", "id,s\n1,03/04/2026\n", "", ["03/04/2026"]), ("s", "\n\nid,s\n1,Flat #4\n2,it's\n", "", ["Flat #4", "it's"]),
-    ("s", 'key;text\n1;"a;""b"""\n', "", ['a;"b"']), ("i", "1,2\n2,3\n3,\n", "", [2, 3, None]),
+    ("s", 'ID;s\n1;"a;""b"""\n', "", ['a;"b"']), ("i", "1,2\n2,3\n3,\n", "", [2, 3, None]),
     ("o", "id,o\n1,T\n2,no\n", "", [True, False]), ("g", "id,g\n1,1e-3\n2,inf\n", "", [0.001, float("inf")]),
     ("day", "id,day\n1,03/04/2026\n2,04/13/2026\n", "", [date(2026, 3, 4), date(2026, 4, 13)]),
     ("day", "id,day\n1,03.04.2026\n", "", [date(2026, 4, 3)]),
     ("day", "id,day\n1,2026/04/03\n", "", [date(2026, 4, 3)]),
     ("at", "id,at\n1,2026-04-03T12:00+02\n", "", [datetime(2026, 4, 3, 10, tzinfo=UTC)]),
     ("g", "id;g\n1;1,234\n", "decimal_separator = ','", [1.234]), ("i", "id,i\n1,2\n", "types = {'i': 'int'}", [2]),
+    ("i", "id,i\n1,1e+05\n2,1.2e+15\n3,1.0E7\n", "", [100_000, 12 * 10**14, 10**7]),
+    ("i", "Name,Amount\n1,2\n", "", [2]), ("s", "# id,s\n1,x\n", "", ["x"]),
+    ("s", 'id,s\n1,"a\r\nb"\n2,"c\rd"\n', "", ["a\r\nb", "c\rd"]),
     ("i", "id,i\n1,2\n", "types = ['text', 'double']", [2]), ("s", "id,s\n", "", [])])
 def test_a_file_without_a_guess_is_stored_as_it_is_written(load, column, text, options, values):
     rows = load(column, text, f"insert into t (id, {column}) from read_csv('f.csv', {options})")

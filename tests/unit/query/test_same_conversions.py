@@ -43,7 +43,7 @@ def by_sql(tablet, column, expression, *params, zone="UTC"):
 
 @pytest.mark.sampled
 @pytest.mark.parametrize(("column", "values"), [
-    ("i", {" 12 ": 12, "+12.0": 12, "12.5": REFUSED, "40000": REFUSED, "1e3": REFUSED, "1,234": REFUSED}),
+    ("i", {" 12 ": 12, "+12.0": 12, "12.5": REFUSED, "40000": REFUSED, "1e30": REFUSED, "1,234": REFUSED}),
     ("f", {"0.5": 0.5, "-inf": float("-inf"), "1e39": REFUSED, "x": REFUSED}),
     ("d", {"2.600": Decimal("2.6"), "2.605": REFUSED, "1000": REFUSED, "1e-2": Decimal("0.01")}),
     ("o", {"yes": True, "F": False, "2": REFUSED}),
