@@ -11,12 +11,13 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from typing import Final
 
-from kudu_storage.fs.files.output_file import is_stream
 from kudu_storage.query.dml.placeholders import values_by_name
+from kudu_storage.query.single_run import is_pipe
 from kudu_storage.query.sql_text import Kind, Reader, SqlStatement, literal, script_of
 from kudu_storage.query.sql_text.targets import without_wrapper
 
 _FILL_DIRECTORY: Final = frozenset({"partition_by", "file_size_bytes", "row_groups_per_file"})
+_OPEN_FILES: Final = ("/dev/stdout", "/dev/stderr", "/dev/fd/", "/proc/")
 _NEED_REAL_PATH: Final = frozenset({"return_files", "return_stats", "use_tmp_file"})
 
 
@@ -51,7 +52,7 @@ def closed_to_others(statement: SqlStatement, values: object,
         return
     options, local = {token.word for token in rest.tokens}, os.path.expanduser(path.removeprefix("file://"))
     with ExitStack() as stack:
-        if "://" not in local and "\0" not in local and not _is_stream(local):
+        if "://" not in local and "\0" not in local and not is_pipe(local) and not local.startswith(_OPEN_FILES):
             is_directory = statement.database_copy is not None or not options.isdisjoint(_FILL_DIRECTORY)
             staging = None
             if not (is_directory or os.path.isdir(local) or options & _NEED_REAL_PATH):
@@ -65,12 +66,6 @@ def closed_to_others(statement: SqlStatement, values: object,
                          for token in statement.tokens[:first])
         [changed] = script_of(f"{before} {literal(path)} {rest.sql()}")
         yield changed, {name: named[name] for name in changed.placeholders} or None
-
-
-def _is_stream(path: str) -> bool:
-    with suppress(OSError):
-        return is_stream(path)
-    return False
 
 
 @contextmanager
