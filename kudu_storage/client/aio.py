@@ -286,8 +286,10 @@ class Table(OpenTable, AsyncTableMethods[Scanner]):
         cluster, info, default_s = self.client.cluster, self.info, self.client.write_timeout
 
         async def send(operations: RowRequest, timeout_s: float | None, is_given_up: Callable[[], bool]) -> Outcomes:
-            write = DirectWrite(cluster.writer, info, operations, default_s if timeout_s is None else timeout_s,
-                                is_given_up)
+            timeout_s = default_s if timeout_s is None else timeout_s
+            if operations.unrecorded:
+                await self._add_enum_records(cluster, operations.unrecorded, timeout_s)
+            write = DirectWrite(cluster.writer, info, operations, timeout_s, is_given_up)
             return outcomes_of(info, operations, await complete(write))
 
         self._queue = WriteQueue(lambda _: info.empty_batch.empty_copy(), send,

@@ -60,7 +60,7 @@ class Gathering:
         batches = self._tables.get(table.id)
         batch = batches[-1] if batches else None
         if batch is None or batch.rows.size_bytes >= BATCH_BYTES or batch.rows.count >= WRITE_ROWS_MAX or (
-                batch.table is not table and batch.table.client_schema != table.client_schema):
+                batch.table is not table and not batch.table.client_schema.equals(table.client_schema)):
             batch = Batch(table)
         mark, before_bytes = batch.rows.mark(), batch.rows.size_bytes
         batch.add(op)
@@ -95,7 +95,7 @@ class Gathering:
         elif len(taken) > 1:
             refusal = f"it spans {len(taken)} tables"
         elif len(batches) > 1:
-            is_alike = batches[0].table.client_schema == batches[1].table.client_schema
+            is_alike = batches[0].table.client_schema.equals(batches[1].table.client_schema)
             refusal = TOO_LARGE if is_alike else "its operations use different schemas of the table"
         self.is_incomplete = False
         for batch in batches:

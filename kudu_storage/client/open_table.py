@@ -1,8 +1,9 @@
 """The metadata of an open table, shared by the synchronous and the asyncio client."""
 import contextlib
 import datetime
-from collections.abc import Coroutine, Hashable, Iterable, Mapping
-from functools import cached_property
+from collections.abc import Coroutine, Hashable, Iterable, Mapping, Sequence
+from dataclasses import replace
+from functools import cached_property, partial
 from typing import Any, Self
 
 from kudu_storage._native.columns.block import ColumnBlock
@@ -16,13 +17,13 @@ from kudu_storage.common.arguments import bounded, seconds, values_in
 from kudu_storage.common.hybrid_time import TIMESTAMP_MAX, hybrid_time_of
 from kudu_storage.common.listing import unlisted
 from kudu_storage.common.times import Duration
-from kudu_storage.errors import InvalidArgument, KuduTimedOut
+from kudu_storage.errors import InvalidArgument, KuduNotAuthorized, KuduTimedOut
 from kudu_storage.schema.cell_text import type_name
 from kudu_storage.schema.declarations import position_of_field
 from kudu_storage.schema.origins import Changes
 from kudu_storage.schema.partial_row import PartialRow
 from kudu_storage.schema.raw_cells import cell_of
-from kudu_storage.schema.records import prepared
+from kudu_storage.schema.records import prepared, unrecorded_classes
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.row_values import UNSET, Leniency, cell_value
 from kudu_storage.schema.schema import ColumnSchema, Schema
@@ -32,6 +33,8 @@ from kudu_storage.table.missing_columns import Columns, missing_columns
 from kudu_storage.table.operations import Record, WriteOperation
 lazy from kudu_storage.client.cluster.cluster import Cluster
 lazy from kudu_storage.client.cluster.tables import TableInfo
+lazy from kudu_storage.schema.object_rows import is_recorded
+lazy from kudu_storage.table.enum_records import enum_records, recording_advice
 
 
 class Column(predicates.Column):
@@ -129,12 +132,14 @@ class OpenTable:
 
     def _checked_operation(self, kind: RowOp, record: Record, expect: Mapping[str, Any] | None = None
                            ) -> WriteOperation:
+        unrecorded = unrecorded_classes(record, kind, self.info.client_schema)
         record = prepared(record, kind, self.info.client_schema, self.info.id, expect)
         row = PartialRow(self.info.client_schema, record, kind, Leniency.NONE)
         if UNSET in row.values[:self.info.given_key_count]:
             raise InvalidArgument(f"the row does not set every primary key column: {row!r}",
                                   advice=", ".join(self.info.schema.primary_keys()))
         operation = WriteOperation(kind, row.schema, tuple(row.values), expect)
+        operation._unrecorded = unrecorded
         if type(record) is Changes:
             operation._changes = record
         return operation
@@ -176,6 +181,24 @@ class OpenTable:
     async def _add_missing_columns(self, cluster: Cluster, columns: Columns, timeout: Duration | None) -> TableInfo:
         deadline = Deadline(required_timeout(timeout, "an alteration"))
         return await cluster.catalog.alter_as_needed(self.info, lambda found: missing_columns(found, columns), deadline)
+
+    async def _add_enum_records(self, cluster: Cluster, classes: Sequence[type], timeout_s: float) -> None:
+        """Record the members of the classes' enums. This object keeps its columns, and takes their new comments."""
+        if all(is_recorded(cls, self.info.schema) for cls in classes):
+            return
+        deadline = Deadline(timeout_s)
+        try:
+            altered = await cluster.catalog.alter_as_needed(self.info, partial(enum_records, classes=classes), deadline)
+        except KuduNotAuthorized as error:
+            current = await cluster.open_table(self.name, deadline, table_id=self.id)
+            error.advice = f"to record the members of the enums of {classes[0].__name__}, have a user who may alter " \
+                           f"the table write one, or {recording_advice(current.schema, classes)}"
+            raise
+        comments = {column.id: column.comment for column in altered.schema}
+        self.info = replace(self.info, schema=Schema(tuple(
+            replace(column, comment=comments.get(column.id, column.comment)) for column in self.info.schema)))
+        for cached in "_keys", "_key_ranges":
+            vars(self).pop(cached, None)
 
     def __len__(self) -> int:
         """Return the number of columns, as kudu-python does."""

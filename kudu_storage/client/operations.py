@@ -5,7 +5,7 @@ from typing import Any, ClassVar, Final
 from kudu_storage.common.listing import unlisted
 from kudu_storage.schema.origins import Changes
 from kudu_storage.schema.partial_row import PartialRow, Record
-from kudu_storage.schema.records import prepared
+from kudu_storage.schema.records import prepared, unrecorded_classes
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.table.conditions import expectation
 lazy from kudu_storage.client.table import Table
@@ -15,11 +15,12 @@ lazy from kudu_storage.client.table import Table
 class WriteOperation:
     """A write operation on one row, for Session.apply(). Set its columns with `op["name"] = value`."""
 
-    __slots__ = ("_changes", "condition", "is_applied", "row", "table")
+    __slots__ = ("_changes", "_unrecorded", "condition", "is_applied", "row", "table")
     op: ClassVar[RowOp]
 
     def __init__(self, table: Table, record: Record = None, expect: Mapping[str, Any] | None = None) -> None:
         self.table = table
+        self._unrecorded = unrecorded_classes(record, self.op, table.info.client_schema)
         record = prepared(record, self.op, table.info.client_schema, table.info.id, expect)
         self._changes = record if type(record) is Changes else None
         self.row = PartialRow(table.info.client_schema, record, self.op, table._session_leniency)

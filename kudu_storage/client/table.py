@@ -81,8 +81,16 @@ class Table(OpenTable, BlockingTable[Scanner, WriteOperation], Scannable):
     def _new_operation(self, kind: RowOp, record: Record, expect: Mapping[str, Any] | None = None) -> WriteOperation:
         return BY_KIND[kind](self, record, expect)
 
+    def _record_enums(self, classes: Sequence[type], timeout: Duration | None = None) -> None:
+        client = self.client
+        timeout_s = client._admin_timeout_s if timeout is None else required_timeout(timeout, "a write")
+        client.run(self._add_enum_records(client.cluster, classes, timeout_s))
+
     def _write_operations(self, operations: RowRequest, timeout: Duration | None) -> Outcomes:
-        call = DirectWrite(self.client.cluster.writer, self.info, operations, required_timeout(timeout, "a write"))
+        timeout_s = required_timeout(timeout, "a write")
+        if operations.unrecorded:
+            self._record_enums(operations.unrecorded, timeout_s)
+        call = DirectWrite(self.client.cluster.writer, self.info, operations, timeout_s)
         return outcomes_of(self.info, operations, self.client._run_direct(call))
 
     def _write_arrow(self, data: Any, op: str, timeout: Duration | None, error_limit: int) -> WriteReport:

@@ -10,7 +10,7 @@ from kudu_storage.embedded.aio_threads import Threads
 from kudu_storage.embedded.transaction import Transaction
 from kudu_storage.errors import InvalidArgument, TransactionAborted, WaitTimeout
 from kudu_storage.process.forks import PerProcess
-from kudu_storage.schema.records import prepared
+from kudu_storage.schema.records import prepared, unrecorded_classes
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.async_methods import AsyncTableMethods
@@ -18,6 +18,7 @@ from kudu_storage.table.operations import Record, WriteOperation, detached
 from kudu_storage.table.predicates import Column, Predicates
 from kudu_storage.table.result import Row, ScanResult, object_of
 from kudu_storage.tablet.writes.open_transactions import AsyncBlock
+lazy from kudu_storage.table.enum_records import refusal_in_transaction
 
 _BEGIN_S_MIN: Final = 0.25      # Even without another writer, the thread and the owner need some time.
 
@@ -94,7 +95,9 @@ class AsyncTransaction:
         if not self._is_open:
             return record
         try:
-            changes = prepared(record, kind, self._transaction._schema, self._transaction._backend.identity, expect)
+            if classes := unrecorded_classes(record, kind, schema := self._transaction._schema):
+                raise refusal_in_transaction(schema, classes)
+            changes = prepared(record, kind, schema, self._transaction._backend.identity, expect)
         except InvalidArgument as error:
             refusal = error
             return refuse

@@ -38,7 +38,7 @@ from kudu_storage.embedded.backends.view import ReadOnlyTabletBackend
 from kudu_storage.embedded.backends.which_tablet import choose, find
 from kudu_storage.embedded.repair import advising
 from kudu_storage.embedded.transaction import Transaction
-from kudu_storage.embedded.write_path import write_row
+from kudu_storage.embedded.write_path import record_enums, write_row
 from kudu_storage.errors import (
     InvalidArgument,
     KuduStorageError,
@@ -508,6 +508,8 @@ class Tablet(BlockingTable[Scanner, WriteOperation], Scannable):
             backend.writer(), backend, flush_mode=flush_mode, timeout=seconds(timeout), buffer_size=buffer_size,
             error_limit=bounded(error_limit, "the number of errors to keep"),
             flush_interval=seconds(flush_interval, "an interval") or 0.0, _table=backend.identity)
+        session._record_enums = partial(        # type: ignore[method-assign]
+            record_enums, weakref.proxy(backend), timeout=timeout)
         return backend.keeping(session) if backend.can_change_owner else session    # A local leader stays open anyway.
 
     def transaction(self, *, timeout: Duration | None = None) -> Transaction:
@@ -541,11 +543,16 @@ class Tablet(BlockingTable[Scanner, WriteOperation], Scannable):
             super()._write(kind, record, expect, timeout)
 
     def _write_row(self, operation: WriteOperation, timeout: Duration | None) -> dict[str, Any] | None:
+        if operation._unrecorded:
+            self._record_enums(operation._unrecorded, timeout)
         sums = write_row(self._backend, operation.schema, operation.kind, operation.values, operation._condition,
                          timeout)
         if operation._changes is not None:
             operation._changes.confirm()
         return sums
+
+    def _record_enums(self, classes: Sequence[type], timeout: Duration | None = None) -> None:
+        record_enums(self._backend, classes, timeout)
 
     def _checked_operation(self, kind: RowOp, record: Record, expect: Mapping[str, Any] | None = None
                            ) -> WriteOperation:
@@ -565,6 +572,8 @@ class Tablet(BlockingTable[Scanner, WriteOperation], Scannable):
     def _write_operations(self, operations: RowRequest, timeout: Duration | None) -> Outcomes:
         backend = self._backend
         with backend.limited(timeout):
+            if operations.unrecorded:
+                self._record_enums(operations.unrecorded, timeout)
             if not operations.is_atomic:
                 return write_request(backend.writer(), operations, seconds(timeout))
             while True:

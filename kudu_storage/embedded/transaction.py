@@ -21,6 +21,7 @@ from kudu_storage.table.result import Row, ScanResult, object_of
 from kudu_storage.tablet.scans.open_scan import Wanted
 from kudu_storage.tablet.writes.open_transactions import OPEN_TRANSACTIONS, AsyncBlock, require_no_transaction
 lazy from kudu_storage.embedded.ports import PublicTablet
+lazy from kudu_storage.table.enum_records import refusal_in_transaction
 
 # Looking up an enum's member for each row is slow.
 _INSERT: Final = RowOp.INSERT
@@ -118,6 +119,8 @@ class Transaction(GuardedBlock):
                         if operation._is_needless and staging.get(operation._key()):
                             return None
                         self._changes.append(changes)
+                    if operation._unrecorded:
+                        raise refusal_in_transaction(schema, operation._unrecorded)
                 return staging.stage(kind, record, condition if expect is None else expectation(self._schema, expect))
             except BaseException as error:
                 self._abort(type(error).__name__)

@@ -13,6 +13,7 @@
 `write_row()` below takes these steps for a single row, and `SoleLeader.write_and_wait()` has steps 4 to 6.
 The leader is a `SoleLeader`. In a guest of a shared tablet it is a `GuestLeader`, which has the owner do steps 4 to 6.
 Lists, statements, sessions, frames and transactions fill their own batches, and take the same steps 4 to 6.
+Before any of them stores an object whose enums the table has not recorded, `record_enums()` alters the table.
 """
 from collections.abc import Sequence
 from typing import Any
@@ -20,9 +21,13 @@ from typing import Any
 from kudu_storage.common.arguments import seconds
 from kudu_storage.common.times import Duration
 from kudu_storage.embedded.backends.base import TabletBackend
+from kudu_storage.errors import CalledWithin
+from kudu_storage.schema.alterer import planned
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.conditions import Condition, values_of
 from kudu_storage.table.outcomes import row_errors
+from kudu_storage.tablet.writes.open_transactions import require_no_transaction
+lazy from kudu_storage.table.enum_records import enum_records, refusal_in_transaction
 
 
 def write_row(backend: TabletBackend, schema: Schema, kind: int, cells: Sequence[Any], condition: Condition | None,
@@ -41,3 +46,17 @@ def write_row(backend: TabletBackend, schema: Schema, kind: int, cells: Sequence
     if written.failures:
         raise row_errors(schema, written.failures, kind, written.values)[0]
     return values_of(schema, written.values[0]) if condition is not None and written.values else None
+
+
+def record_enums(backend: TabletBackend, classes: Sequence[type], timeout: Duration | None = None) -> None:
+    """Record the members of the classes' enums, before their objects are written (table/enum_records.py)."""
+    if (writable := backend.writable) is None:      # It refuses the write.
+        return
+    with backend.limited(timeout):
+        if enum_records(schema := backend.schema, classes).is_empty:
+            return
+        try:
+            require_no_transaction(backend.tablet_id)
+        except CalledWithin:
+            raise refusal_in_transaction(schema, classes) from None
+        writable.alter(planned(lambda found: enum_records(found, classes)[:2]), seconds(timeout))

@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.schema.cell_rules import MISFITS, PYTHON_TYPES
-from kudu_storage.schema.plain_values import plain_value_for
+from kudu_storage.schema.plain_values import check_recorded, plain_value_for
 from kudu_storage.schema.raw_cells import cell_of
 lazy from kudu_storage.schema.schema import ColumnSchema
 
@@ -22,6 +22,7 @@ def cell_below(column: ColumnSchema, value: Any) -> bytes | None:
     """Return the greatest cell below a value that the column has refused, or None if it was refused for another reason.
     """
     with contextlib.suppress(*MISFITS, ArithmeticError, InvalidArgument):
+        check_recorded(column, value)
         if (below := _value_below(column, value)) is not None:
             return cell_of(column, below)
     return None

@@ -4,7 +4,9 @@ V1  A value is converted without loss, or refused. Only FLOAT rounds, and it doe
 V2  A write stores no time outside the years 1 to 9999, and no bytes as text unless they are UTF-8.
 V3  Kudu and earlier releases do store such cells. Reads return them as integers and with surrogate escapes, and keys
     and conditions take those, so that the rows can be repaired.
-V4  A time without a zone is refused, unless the machine is in UTC. A date means its midnight in UTC.
+V4  A time without a zone is refused, unless the machine is in UTC or the column is recorded to hold such times. A date
+    means its midnight in UTC.
+V5  A member of an enum must agree with what the column records (enum_members.py).
 
 The native encoders of rows only shortcut values that need no rule. Frames, files and SQL meet in
 _native/rows/arrow_plans.pyx, which applies the same rules to entire columns.
@@ -21,11 +23,13 @@ from uuid import UUID
 
 from kudu_storage.common.caller_warnings import warn_caller
 from kudu_storage.errors import InvalidArgument, OutOfRange, WrongType
+from kudu_storage.schema.declarations import NAIVE_TIMES, recorded
 from kudu_storage.schema.plain_values import (
     LOSES_DIGITS,
     NO_ZONE,
     OUTSIDE_CALENDAR,
     ZONE_ADVICE,
+    check_recorded,
     is_local_time_utc,
     is_nan,
     plain_value_for,
@@ -54,6 +58,8 @@ _SURROGATE: Final = re.compile("[\ud800-\udfff]")
 def fitting_value(column: ColumnSchema, value: Any, row: int | None = None) -> Any:
     """Return the value in the type that reads return, or None if it is missing. Raises InvalidArgument (V1)."""
     own, rule = RULES[column.type.name]
+    if column.comment and type(value) is not own:
+        check_recorded(column, value)
     try:
         plain = value if type(value) is own else plain_value_for(column, value)
         return None if plain is None else rule(column, plain)
@@ -221,13 +227,13 @@ def _bytes(column: ColumnSchema, value: Any) -> bytes:
 def _time(column: ColumnSchema, value: Any) -> datetime.datetime | int:
     if isinstance(value, datetime.datetime):
         if value.utcoffset() is None:
-            return with_zone(value)
+            return _with_zone(column, value)
         if datetime.MINYEAR < value.year < datetime.MAXYEAR:
             return value
         value = (value - EPOCH) // MICROSECOND
     elif isinstance(value, str):
         time = time_of_text(value)
-        if time.tzinfo is None and not is_local_time_utc() and _has_time_of_day(value):
+        if time.tzinfo is None and _needs_zone(column) and _has_time_of_day(value):
             raise ValueError(f"{NO_ZONE}; try: Z at its end for UTC, or an offset such as +02:00")
         return _time(column, time.replace(tzinfo=time.tzinfo or datetime.UTC))
     elif isinstance(value, datetime.date):
@@ -236,11 +242,15 @@ def _time(column: ColumnSchema, value: Any) -> datetime.datetime | int:
     return EPOCH + micros * MICROSECOND if micros in MICROS else micros
 
 
-def with_zone(time: datetime.datetime) -> datetime.datetime:
+def _with_zone(column: ColumnSchema, time: datetime.datetime) -> datetime.datetime:
     """Return a time that has no zone in UTC, or raise ValueError (V4). The least and the greatest time have no zone."""
-    if not is_local_time_utc() and datetime.datetime.min < time < datetime.datetime.max:
+    if _needs_zone(column) and datetime.datetime.min < time < datetime.datetime.max:
         raise ValueError(f"{NO_ZONE}; try: {ZONE_ADVICE}")
     return time.replace(tzinfo=datetime.UTC)
+
+
+def _needs_zone(column: ColumnSchema) -> bool:
+    return not is_local_time_utc() and recorded(column).holds != NAIVE_TIMES
 
 
 def _has_time_of_day(text: str) -> bool:

@@ -21,6 +21,10 @@ _STRING: Final = r'"(?:[^"\\\x00-\x1f]|\\["\\bfnrt]|\\u[0-9a-f]{4})*"'
 _RECORD: Final = re.compile(r'(?s)(.*?)(?: ?(\{"(?:holds":"|enums":\{).*?\}))?'
                             rf'(?: ?(\{{"fields": \[{_STRING}(?:, {_STRING})*\](?:, "holds": {_STRING})?\}}))?\Z')
 
+# What a timestamp column holds. Only the second is recorded, until a class has the first for that column.
+TIMES: Final = "times"
+NAIVE_TIMES: Final = "times without zones"
+
 type Enums = dict[str, Any]     # see enum_members.py
 
 
@@ -35,7 +39,7 @@ class Member(NamedTuple):
 
 
 class Declaration(NamedTuple):
-    """`names` are those of a field and its aliases. `holds` tells the kinds of string columns apart, if it is known.
+    """`names` are those of a field and its aliases. `holds` tells apart what columns of one type hold.
 
     Each of its words narrows the ones before it, as in "JSON arrays of int".
     """

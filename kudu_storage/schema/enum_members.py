@@ -6,15 +6,18 @@ A column's record (declarations.py) lists the members of each enum within its fi
 
 M1  A recorded member keeps its value, and a recorded value goes to no other member. A renamed member is recognized
     by an alias. A class may lack members, as an older release does, and its new ones are recorded.
-M2  An enum is found by its name. One that was renamed is found by its members, or by being the column's own.
-M3  A comment has only 256 bytes. If the members do not fit, those whose value spells their name are left out, since no
-    other member can come to have it by a shift. Then the oldest give way to their count and the sum of their hashes,
-    under the key "". A class must have all of these. An earlier count and sum admit the release before.
+M2  An enum is found by its name, with its module if another in the field has that name too. One that was renamed is
+    found by its members, or by being the column's own.
+M3  A comment has only 256 bytes. If the members do not fit, the oldest give way to their count and the sum of their
+    hashes, under the key "". A class must have all of these. An earlier count and sum admit the release before.
+M4  A member whose value is text is not recorded, since no other can come to have it by a shift. Digits are recorded,
+    because `auto()` numbers the members of a `(str, Enum)` with them.
 """
 import enum
 import hashlib
 import json
-from collections.abc import Callable, Iterator, Sequence
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import lru_cache, reduce
 from itertools import chain, combinations, islice
 from operator import or_
@@ -23,6 +26,7 @@ from typing import Any, Final
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.schema.declarations import Enums, Member, recorded_in
 from kudu_storage.schema.field_types import Field, FieldType, fields_of, typed_dict_types, types_within
+lazy from kudu_storage.schema.schema import ColumnSchema
 
 _SUMS: Final = ""       # No enum has this name.
 _MODULUS: Final = 1 << 48
@@ -37,10 +41,23 @@ def members_within(kind: FieldType) -> tuple[Member, ...]:
             expanded.add(one.cls)
             kinds += types_within(typed_dict_types(one.cls))
     is_nested = bool(expanded) or any(one.form == "object" for one in kinds)
-    return tuple(Member(cls.__qualname__.rpartition("<locals>.")[2], name, _plain(member.value), name != member.name,
-                        is_nested)
-                 for cls in dict.fromkeys(one.cls for one in kinds if one.form == "enum")
-                 for name, member in cls.__members__.items() if not _is_combination(member))
+    return _members_of(dict.fromkeys(one.cls for one in kinds if one.form == "enum"), is_nested)
+
+
+def _members_of(enums: Iterable[type[enum.Enum]], is_nested: bool) -> tuple[Member, ...]:
+    names = {cls: cls.__qualname__.rpartition("<locals>.")[2] for cls in enums}
+    counts, seen = Counter(names.values()), Counter[str]()
+    for cls, name in names.items():
+        if counts[name] > 1:
+            seen[name := f"{cls.__module__}.{name}"] += 1
+            names[cls] = name if seen[name] == 1 else f"{name} {seen[name]}"
+    return tuple(Member(names[cls], name, value, name != member.name, is_nested)
+                 for cls in names for name, member in cls.__members__.items()
+                 if _can_shift(value := _plain(member.value)) and not _is_combination(member))
+
+
+def _can_shift(value: Any) -> bool:
+    return not isinstance(value, str) or value.isdigit()
 
 
 def _plain(value: Any) -> Any:
@@ -59,10 +76,27 @@ def fields_with_enums(cls: Any) -> list[Field]:
 
 
 @lru_cache(maxsize=512)
-def check_members(cls: Any, name: str, column: str, comment: str) -> None:
-    """Raise InvalidArgument if a field of a class disagrees with the record of its column."""
+def check_members(cls: Any, name: str, column: str, comment: str) -> bool:
+    """Return whether a column's record has all members of a field. Raises InvalidArgument if they disagree."""
     kind = next(field.type for field in fields_of(cls) if field.name == name)
-    _new_members(recorded_in(comment).enums or {}, members_within(kind), column)
+    return not _new_members(recorded_in(comment).enums or {}, members_within(kind), column)
+
+
+def check_value(column: ColumnSchema, value: Any, *, is_nested: bool = False) -> None:
+    """Raise InvalidArgument if a member, or one within a list or a dict, disagrees with the record of its column."""
+    if isinstance(value, enum.Enum):
+        _check_enum(type(value), is_nested, column.name, column.comment)
+    elif isinstance(value, dict | frozendict | list) and recorded_in(column.comment).enums:
+        for item in value if isinstance(value, list) else chain(value, value.values()):
+            check_value(column, item, is_nested=True)
+
+
+@lru_cache(maxsize=512)
+def _check_enum(cls: Any, is_nested: bool, column: str, comment: str) -> None:
+    record = recorded_in(comment).enums or {}
+    if is_nested:       # The sums may be those of further enums.
+        record = {name: values for name, values in record.items() if name != _SUMS}
+    _new_members(record, _members_of([cls], is_nested), column)
 
 
 def with_members(record: Enums, members: Sequence[Member], column: str, fits: Callable[[Enums], bool]) -> Enums:
@@ -76,9 +110,6 @@ def with_members(record: Enums, members: Sequence[Member], column: str, fits: Ca
         return record
     sums = record.setdefault(_SUMS, [[0, 0]])
     earlier = [one for one in members if not one.is_alias and one not in new and one.name in record.get(one.enum, ())]
-    for member in filter(_spells_its_value, earlier + new):
-        _remove(record, member)
-    earlier, new = ([one for one in part if not _spells_its_value(one)] for part in (earlier, new))
     earlier.sort(key=lambda one: list(record[one.enum]).index(one.name))
     for member in earlier + new:
         if fits(record):
@@ -86,22 +117,18 @@ def with_members(record: Enums, members: Sequence[Member], column: str, fits: Ca
         if member is next(iter(new), None):
             sums[1:] = [sums[0]]
         sums[0] = [sums[0][0] + 1, (sums[0][1] + _hash(member)) % _MODULUS]
-        _remove(record, member)
+        del record[member.enum][member.name]
+        if not record[member.enum]:
+            del record[member.enum]
     return record
-
-
-def _remove(record: Enums, member: Member) -> None:
-    record.get(member.enum, {}).pop(member.name, None)
-    if not record.get(member.enum):
-        record.pop(member.enum, None)
 
 
 def _new_members(record: Enums, members: Sequence[Member], column: str) -> list[Member]:
     """Return the members that the record lacks. Raises InvalidArgument (M1)."""
     members = _under_recorded_names(record, members)
     known = {name: values.copy() for name, values in record.items() if name != _SUMS}
-    if is_shortened := _SUMS in record and bool(members):
-        unlisted = [one for one in members if one.name not in known.get(one.enum, ()) and not _spells_its_value(one)]
+    if _SUMS in record and members:
+        unlisted = [one for one in members if one.name not in known.get(one.enum, ())]
         for one in _summed(unlisted, record[_SUMS], column):
             known.setdefault(one.enum, {})[one.name] = one.value
     new = []
@@ -112,11 +139,7 @@ def _new_members(record: Enums, members: Sequence[Member], column: str) -> list[
                 raise _refusal(column, member.name, values[member.name], member)
             continue
         owners = [name for name, value in values.items() if value == member.value]
-        if is_shortened and not owners and _spells_its_value(member):
-            continue
         own = {one.name: one.value for one in members if one.enum == member.enum}
-        if is_shortened and not owners:
-            owners = [name for name in own if _spells_its_value(member._replace(name=name))]
         if owners and member.value not in (own[name] for name in owners if name in own):
             raise _refusal(column, owners[-1], member.value, member, may_be_renamed=owners[-1] not in own)
         new.append(member)
@@ -132,21 +155,20 @@ def _refusal(column: str, name: str, value: Any, member: Member, *, may_be_renam
 
 def _under_recorded_names(record: Enums, members: Sequence[Member]) -> list[Member]:
     """Return the members with the names that the record has for their enums (M2)."""
+    def likeness(pair: tuple[str, str]) -> tuple[int, int, bool]:
+        mine, values = [one for one in members if one.enum == pair[0]], record[pair[1]]
+        return (sum(one.name in values for one in mine), sum(values.get(one.name) == one.value for one in mine),
+                not mine[0].is_nested)
+
     own = {one.enum: one.enum for one in members}
-    unclaimed = [name for name in record if name != _SUMS and name not in own]
-    for member in [*members, *(one._replace(name="") for one in members if not one.is_nested)]:
-        found = next((name for name in unclaimed if not member.name or member.name in record[name]), None)
-        if found is not None and own[member.enum] not in record:
-            own[member.enum] = found
-            unclaimed.remove(found)
+    pairs = [(name, other) for name in own if name not in record for other in record if other not in (_SUMS, *own)]
+    for name, other in sorted(pairs, key=likeness, reverse=True):
+        if own[name] == name and other not in own.values() and any(likeness((name, other))):
+            own[name] = other
     return [one._replace(enum=own[one.enum]) for one in members]
 
 
 # -- records that are shortened (M3) -----------------------------------------------------------------------------------
-def _spells_its_value(member: Member) -> bool:
-    return isinstance(member.value, str) and member.value.lower().replace("-", "_") == member.name.lower()
-
-
 def _hash(member: Member) -> int:
     return int.from_bytes(hashlib.sha256(json.dumps([member.name, member.value]).encode()).digest()) % _MODULUS
 
@@ -157,9 +179,9 @@ def _summed(members: list[Member], sums: list[list[int]], column: str) -> list[M
     hashes = list(map(_hash, members))
     total = sum(hashes)
     for count, wanted in sums:
-        for others in islice(_choices(hashes[::-1], len(hashes) - count), _TRIES_MAX):
-            if (total - sum(others)) % _MODULUS == wanted:
-                left_out = [one for one in members if _hash(one) in others]
+        for others in islice(_choices(range(len(hashes))[::-1], len(hashes) - count), _TRIES_MAX):
+            if (total - sum(map(hashes.__getitem__, others))) % _MODULUS == wanted:
+                left_out = [members[place] for place in others]
                 if count == sums[0][0] or all(one.is_alias for one in left_out):
                     return [one for one in members if one not in left_out]
     raise InvalidArgument(
@@ -168,8 +190,8 @@ def _summed(members: list[Member], sums: list[list[int]], column: str) -> list[M
                f"stored value changes its meaning, alter_column({column!r}).comment('') with the table's alterer")
 
 
-def _choices(hashes: list[int], count: int) -> Iterator[Sequence[int]]:
+def _choices(places: range, count: int) -> Iterator[Sequence[int]]:
     """Yield the ways in which some of the members can be new. They mostly follow each other."""
     if count >= 0:
-        runs = (hashes[first:first + count] for first in range(len(hashes) - count + 1))
-        yield from chain(runs, combinations(hashes, count))
+        runs = (places[first:first + count] for first in range(len(places) - count + 1))
+        yield from chain(runs, combinations(places, count))

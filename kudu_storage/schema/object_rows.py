@@ -95,6 +95,13 @@ def row_of(record: Any, schema: Schema, only: Set[str] | None) -> dict[str, Any]
     return values
 
 
+def is_recorded(cls: Any, schema: Schema) -> bool:
+    """Whether the table records all members of the class's enums. Raises InvalidArgument if they disagree."""
+    return all(check_members(cls, field.name, name, schema.columns[position].comment)
+               for field in fields_with_enums(cls)
+               if (position := schema.find(name := column_of(field, schema))) is not None)
+
+
 def _add_other_fields(record: Any, schema: Schema, values: dict[str, Any], written: Written) -> None:
     """Add what other releases have stored in nested objects, unless the class would then read other values."""
     for place, (field, column, text) in enumerate(written):

@@ -6,6 +6,7 @@ from kudu_storage.common.listing import unlisted
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.schema.bounds import key_cell_above, least_key_cell
 from kudu_storage.schema.cell_text import debug_text, type_name
+from kudu_storage.schema.declarations import position_of_field
 from kudu_storage.schema.origins import Changes
 from kudu_storage.schema.plain_values import check_nan, is_nan, pandas_row
 from kudu_storage.schema.raw_cells import any_cell_of, cell_of
@@ -61,7 +62,12 @@ class PartialRow:
             for key, value in record.items():
                 if is_dict and type(value) is float and value != value and self._leniency < Leniency.TRUNCATED:
                     check_nan(self.schema, key, value)
-                self[key] = value
+                # An object is matched by its own aliases, because a read would not find any other column.
+                position = position_of_field(self.schema, key) if is_dict and isinstance(key, str) else None
+                if position is None:
+                    self[key] = value
+                else:
+                    self.set_loc(position, value)
         elif isinstance(record, Sequence) and not isinstance(record, str | bytes):
             for position, value in enumerate(record):
                 self.set_loc(position, value)

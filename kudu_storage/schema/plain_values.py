@@ -13,6 +13,8 @@ from enum import Enum
 from typing import Any, Final
 
 from kudu_storage.errors import InvalidArgument
+from kudu_storage.schema.declarations import position_of_field
+lazy from kudu_storage.schema.enum_members import check_value
 lazy from kudu_storage.schema.schema import ColumnSchema, Schema
 
 LOSES_DIGITS: Final = "would lose digits"
@@ -63,6 +65,12 @@ def plain_value(value: Any) -> Any:
     return value
 
 
+def check_recorded(column: ColumnSchema, value: Any) -> None:
+    """Raise InvalidArgument if the value has a member of an enum that disagrees with what the column records."""
+    if isinstance(value, Enum | dict | frozendict | list):
+        check_value(column, value)
+
+
 def plain_value_for(column: ColumnSchema, value: Any) -> Any:
     """Like plain_value(), but in a DECIMAL column a finite float becomes its shortest decimal form: 19.9 is 19.90."""
     plain = plain_value(value)
@@ -98,7 +106,7 @@ def pandas_row(record: Any, schema: Schema) -> dict[Any, Any] | None:
 
 def check_nan(schema: Schema, name: Any, nan: float) -> None:
     """Refuse a dict's NaN that may come from `frame.to_dict("records")`. `math.nan`, which reads return, never does."""
-    if nan is math.nan or "pandas" not in sys.modules or (position := schema.find(name)) is None:
+    if nan is math.nan or "pandas" not in sys.modules or (position := position_of_field(schema, name)) is None:
         return
     if (column := schema.columns[position]).nullable and column.type.name in ("FLOAT", "DOUBLE"):
         raise InvalidArgument(f"column {name!r} ({column.type.name}): this NaN may be a number, or a missing value of "
@@ -139,7 +147,7 @@ def _of_datetime64(value: Any) -> Any:
         raise ValueError(f"{LOSES_DIGITS}: times have microseconds" if is_fine else OUTSIDE_CALENDAR)
     if not isinstance(found := micros.item(), datetime.datetime):
         raise ValueError(OUTSIDE_CALENDAR)
-    return found
+    return found.date() if value.dtype.name.endswith(("D]", "W]", "M]", "Y]")) else found
 
 
 def _of_timestamp(value: Any) -> datetime.datetime:

@@ -59,6 +59,13 @@ def prepared(record: Any, kind: RowOp, schema: Schema, table: Hashable, expect: 
     return record
 
 
+def unrecorded_classes(record: Any, kind: RowOp, schema: Schema) -> tuple[type, ...]:
+    """Return the record's class if the table must record members of its enums before this write, or else nothing."""
+    has_fields = (cls := type(record)) not in (dict, tuple, list, NoneType) and (
+        is_object(record) or hasattr(cls, "_field_defaults"))
+    return (cls,) if has_fields and not object_rows.is_recorded(cls, schema) and not kind.is_delete else ()
+
+
 @cache
 def _write_back() -> Any:
     return write_back

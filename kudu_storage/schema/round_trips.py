@@ -97,7 +97,8 @@ def _is_same_field(field: Field, column: ColumnSchema, given: Any, found: Any) -
     if found is None:
         return field.type.form != "enum" and plain_value(given) is None
     if field.type.form == "serialized" or (
-            field.type.form in ("union", "any") and not isinstance(plain_value(given), datetime.datetime | float)):
+            field.type.form in ("union", "any") and not isinstance(plain_value(given), datetime.datetime | float)
+            and type(given).__name__ != "datetime64"):
         return bool(given == found)
     return bool(_cell(column, stored_value(field, given)) == _cell(column, stored_value(field, found)))
 

@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from kudu_storage.errors import KuduInvalidArgument
 from kudu_storage.schema.cell_rules import MISFITS, PYTHON_TYPES, RULES, refusal, time_of_text
-from kudu_storage.schema.plain_values import plain_value, plain_value_for
+from kudu_storage.schema.plain_values import check_recorded, plain_value, plain_value_for
 lazy from kudu_storage.schema.schema import ColumnSchema
 
 
@@ -53,6 +53,8 @@ _TRUE: Final = frozenset({"true", "t", "yes", "y", "on", "1", "\x01"})
 def cell_value(column: ColumnSchema, value: Any, leniency: Leniency) -> Any:
     """Convert a value for a RowBatch. Raises an InvalidArgument that is also of the class that kudu-python raises."""
     own, rule = RULES[column.type.name]
+    if column.comment and type(value) is not own:
+        check_recorded(column, value)
     try:
         plain = value if type(value) is own else plain_value_for(column, value)
         if plain is not None:

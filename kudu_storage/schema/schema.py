@@ -187,6 +187,8 @@ class Schema:
 
     def equals(self, other: Schema) -> bool:
         """Return whether both schemas have the same columns, ignoring column IDs and what a class has recorded."""
+        if self is other or self == other:
+            return True
         own, others = ([replace(c, id=None, comment=without_record(c.comment)) for c in one] for one in (self, other))
         return own == others
 

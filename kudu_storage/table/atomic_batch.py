@@ -55,7 +55,7 @@ class _Batch[Done]:
                                                        is_atomic=True)
         if operations.batch.size_bytes >= BATCH_BYTES or operations.batch.count >= WRITE_ROWS_MAX:
             raise not_atomic(TOO_LARGE)
-        if operations.members and operations.members[0].schema != operation.schema:
+        if not operations.schema.equals(operation.schema):
             raise not_atomic("its operations use different schemas of the table")
         operations.add(operation)
         operation.values = list(map(detached, operation.values))        # A tablet encodes them again at the end.

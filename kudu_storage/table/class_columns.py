@@ -7,7 +7,7 @@ from typing import Any, Final
 from uuid import UUID
 
 from kudu_storage.errors import InvalidArgument
-from kudu_storage.schema.declarations import Declaration
+from kudu_storage.schema.declarations import NAIVE_TIMES, TIMES, Declaration
 from kudu_storage.schema.enum_members import members_within
 from kudu_storage.schema.field_types import FieldType, field_infos, fields_of, is_validated, validation_paths
 from kudu_storage.schema.field_values import column_of, require_resolved, stored_value
@@ -69,7 +69,9 @@ def declarations_of(cls: type) -> dict[str, Declaration]:
 def _holds(kind: FieldType) -> str | None:
     if kind.is_json:
         return f"JSON {_values_text(kind)}".strip()
-    return (_values_text(kind) or "text") if _column_type(kind) == "string" else None
+    if (column_type := _column_type(kind)) == "timestamp":
+        return NAIVE_TIMES if kind.is_naive else TIMES
+    return (_values_text(kind) or "text") if column_type == "string" else None
 
 
 def _values_text(kind: FieldType) -> str:

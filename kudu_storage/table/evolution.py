@@ -9,11 +9,13 @@ E3  A column records all names of its field (schema/declarations.py). A release 
     one of these names is refused, because the field's values are in the recorded one. Only a class that also has a
     field for that column can give the name to a new field.
 E4  A column that the schema lacks is left alone, if a row can be inserted without it.
+E5  A comment that leaves no room for a record does not keep a table from opening. Objects are written only once the
+    members of their enums are recorded (enum_records.py).
 
 The schema of a class is checked by these rules whenever it opens a table. Without `evolve` no column or default is
 added, and a field's names are recorded only if it was renamed.
 """
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import Final, NamedTuple
 
@@ -21,7 +23,7 @@ from kudu_storage.errors import InvalidArgument
 from kudu_storage.schema.cell_text import column_text
 from kudu_storage.schema.class_schema import ClassSchema, declared
 from kudu_storage.schema.comparison import check_same
-from kudu_storage.schema.declarations import Declaration, Enums, comment_with, recorded
+from kudu_storage.schema.declarations import TIMES, Declaration, Enums, Member, comment_with, recorded, without_record
 from kudu_storage.schema.enum_members import with_members
 from kudu_storage.schema.rules import COMMENT_BYTES_MAX
 from kudu_storage.schema.schema import ColumnSchema, Schema
@@ -186,21 +188,44 @@ def _possible_renames(added: list[ColumnSchema], others: list[ColumnSchema]) -> 
 
 
 def _with_record(column: ColumnSchema, wanted: Schema, name: str, evolves: bool) -> ColumnSchema:
-    def fits(enums: Enums) -> bool:
-        return len(comment_with(column, after._replace(enums=enums)).encode()) <= COMMENT_BYTES_MAX
-
     before, declaration = recorded(column), declared(wanted, name)
     names = _own_names(wanted, name) if evolves or name != column.name else ()
-    after = Declaration(tuple(sorted({*before.names, *names})), before.holds or declaration.holds)
-    enums = with_members(before.enums or {}, declaration.members, column.name, fits)
-    if (after := after._replace(enums=enums or None)) == before:
+    holds = before.holds and TIMES if declaration.holds == TIMES else before.holds or declaration.holds
+    after = before._replace(names=tuple(sorted({*before.names, *names})), holds=holds)
+    with_enums = record_with_members(column, after, declaration.members)
+    choices = with_enums, after, after._replace(holds=before.holds)     # The first that fits is taken (E5).
+    return with_record(column, next((one for one in choices if _excess_bytes(column, one) <= 0), after))
+
+
+def record_with_members(column: ColumnSchema, record: Declaration, members: Sequence[Member]) -> Declaration:
+    """Return the record with these members too, as short as its column needs it. Raises InvalidArgument."""
+    def fits(enums: Enums) -> bool:
+        return _excess_bytes(column, record._replace(enums=enums)) <= 0
+
+    return record._replace(enums=with_members(record.enums or {}, members, column.name, fits) or None)
+
+
+def with_record(column: ColumnSchema, record: Declaration) -> ColumnSchema:
+    """Return the column with this record. Raises InvalidArgument if its comment has no room for it."""
+    if record == recorded(column):
         return column
-    if not fits(enums):
-        raise InvalidArgument(
-            f"the comment of column {column.name!r} has no room for what its field declares: "
-            + comment_with(column, after),
-            advice=f"shorten the comment or the aliases, so that all takes at most {COMMENT_BYTES_MAX} bytes")
-    return replace(column, comment=comment_with(column, after))
+    if (excess_bytes := _excess_bytes(column, record)) > 0:
+        text = without_record(column.comment).encode()[:-excess_bytes].decode(errors="ignore")
+        shorter = replace(column, comment=comment_with(replace(column, comment=text), record))
+        raise InvalidArgument(f"the comment of column {column.name!r} has no room for what its field declares",
+                              advice=f"shorten it, as by {commenting(shorter)}" if text else
+                              f"fewer or shorter aliases, so that all takes at most {COMMENT_BYTES_MAX} bytes")
+    return replace(column, comment=comment_with(column, record))
+
+
+def commenting(*columns: ColumnSchema) -> str:
+    """Return the advice to give columns their comments."""
+    return " and ".join(f"alter_column({one.name!r}).comment({one.comment!r})" for one in columns) \
+        + " with the table's alterer"
+
+
+def _excess_bytes(column: ColumnSchema, record: Declaration) -> int:
+    return len(comment_with(column, record).encode()) - COMMENT_BYTES_MAX
 
 
 def _text(column: ColumnSchema) -> str:

@@ -23,7 +23,14 @@ from kudu_storage.table.predicates import Predicates
 from kudu_storage.table.result import Row, ScanResult, include_columns_of, object_of, polars_frame, row_type
 from kudu_storage.table.row_changes import RowChange
 from kudu_storage.table.row_lists import RowList
-from kudu_storage.table.row_writes import ConfigurableScanner, NewOperations, Outcomes, RowRequest, TableBase
+from kudu_storage.table.row_writes import (
+    AnyOperation,
+    ConfigurableScanner,
+    NewOperations,
+    Outcomes,
+    RowRequest,
+    TableBase,
+)
 
 At = int | datetime.datetime | None
 OnError = Literal["raise", "collect"]
@@ -100,7 +107,8 @@ class ScanReads:
         return map(row_type(self.schema, self._source()), tuples)
 
 
-class BlockingTable[Scanner: _Readable, Operation](TableBase[Scanner, None, dict[str, Any]], NewOperations[Operation]):
+class BlockingTable[Scanner: _Readable, Operation: AnyOperation](TableBase[Scanner, None, dict[str, Any]],
+                                                                 NewOperations[Operation]):
     """The methods that read a whole table or an object, and write lists, frames and changes by predicate."""
 
     def get(self, key: Any, *, at: At = None, timeout: Any = None, linearizable: bool = False) -> Row | None:

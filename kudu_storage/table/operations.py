@@ -12,10 +12,10 @@ from kudu_storage.errors import InvalidArgument, WrongType
 from kudu_storage.schema.origins import Changes
 from kudu_storage.schema.plain_values import check_nan, pandas_row
 from kudu_storage.schema.records import Record as Record
-from kudu_storage.schema.records import prepared, row_by_name
+from kudu_storage.schema.records import prepared, row_by_name, unrecorded_classes
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.schema import Schema
-from kudu_storage.table.conditions import Condition, expectation, values_of
+from kudu_storage.table.conditions import Condition, column_position, expectation, values_of
 from kudu_storage.table.result import Row
 
 KINDS: Final = {
@@ -30,13 +30,14 @@ FlushMode = Literal["sync", "background", "manual"]     # when a session sends i
 class WriteOperation:
     """An operation on one row: set its columns with `op["name"] = value` or by position, then session.apply(op)."""
 
-    __slots__ = ("_changes", "_condition", "_schema", "kind", "values")
+    __slots__ = ("_changes", "_condition", "_schema", "_unrecorded", "kind", "values")
 
     def __init__(self, kind: RowOp, schema: Schema, record: Record = None,
                  expect: Mapping[str, Any] | None = None, _table: Hashable = None) -> None:
         self.kind = int(kind)
         self._changes: Changes | None = None        # of an object that was read
         self._schema = schema
+        self._unrecorded: tuple[type, ...] = ()     # see enum_records.py
         self._condition: Condition | None = None if expect is None else expectation(schema, expect)
         if type(record) is tuple and len(record) == len(schema.columns):       # the usual case needs no further check
             self.values: list[Any] = list(record)
@@ -46,10 +47,12 @@ class WriteOperation:
             for name, value in record.items():
                 if type(value) is float and value != value:
                     check_nan(schema, name, value)
-                position = schema.find(name)
-                values[self._position(name) if position is None else position] = value
+                if (position := schema.find(name)) is None:
+                    position = column_position(schema, name) if isinstance(name, str) else self._position(name)
+                values[position] = value
             return
         if record is not None and type(record) is not tuple:
+            self._unrecorded = unrecorded_classes(record, kind, schema)
             if _table is not None and type(record := prepared(record, kind, schema, _table, expect)) is Changes:
                 self._changes = record
             record = (type(record) is not list and pandas_row(record, schema)) or row_by_name(record, schema, kind)

@@ -208,13 +208,12 @@ def _new_values(schema: Schema, values: object) -> ColumnBlock:
         raise WrongType(f"the new values must be a dict by column name, not {values!r:.80}")
     if not values:
         raise InvalidArgument("no column to update was given")
+    values = {schema.columns[column_position(schema, name)].name: value for name, value in values.items()}
     for name in values:
-        if not isinstance(name, str) or (position := schema.find(name)) is None:
-            raise InvalidArgument(f"no column named {name!r}", advice=f"one of {', '.join(schema.names)}")
-        if schema.columns[position].is_key:
+        if (column := schema.columns[column_position(schema, name)]).is_key:
             raise InvalidArgument(f"cannot update {name!r}, because it is part of the primary key",
                                   advice="insert the rows under their new keys, and delete the old ones")
-        if schema.columns[position].immutable:
+        if column.immutable:
             raise InvalidArgument(f"cannot update the immutable column {name!r}")
     RowBatch(schema).add(RowOp.UPDATE, WriteOperation(RowOp.UPDATE, schema, values).values)
     columns = schema.project(list(values))

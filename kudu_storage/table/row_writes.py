@@ -20,7 +20,7 @@ Outcomes = dict[int, KuduStorageError | dict[str, Any]]
 class RowRequest:
     """The operations of one write request, which were created with one schema."""
 
-    __slots__ = ("batch", "changes", "conditions", "is_atomic", "kinds", "members", "schema")
+    __slots__ = ("batch", "changes", "conditions", "is_atomic", "kinds", "members", "schema", "unrecorded")
 
     def __init__(self, batch: RowBatch, schema: Schema, *, is_atomic: bool = False) -> None:
         self.batch, self.schema, self.is_atomic = batch, schema, is_atomic
@@ -28,6 +28,7 @@ class RowRequest:
         self.conditions: dict[int, Any] = {}            # see Conditions
         self.changes: dict[int, Changes] = {}           # of objects that were read, by position
         self.members: list[WriteOperation] = []         # only if it is atomic, for a tablet's transaction
+        self.unrecorded: tuple[type, ...] = ()          # see enum_records.py
 
     def add(self, operation: WriteOperation) -> None:
         """Raises InvalidArgument if a value does not fit, in which case nothing is added."""
@@ -36,6 +37,8 @@ class RowRequest:
             self.conditions[len(self.kinds)] = operation._condition
         if operation._changes is not None:
             self.changes[len(self.kinds)] = operation._changes
+        if operation._unrecorded:
+            self.unrecorded = tuple(dict.fromkeys(self.unrecorded + operation._unrecorded))
         if self.is_atomic:
             self.members.append(operation)
         self.kinds.append(operation.kind)
@@ -47,11 +50,23 @@ class RowRequest:
                 changes.confirm()
 
 
-class NewOperations[Operation]:
+class AnyOperation(Protocol):
+    _unrecorded: tuple[type, ...]
+
+
+class NewOperations[Operation: AnyOperation]:
     """The methods that create operations for a session."""
 
     def _new_operation(self, kind: RowOp, record: Record, expect: Mapping[str, Any] | None = None) -> Operation:
         raise NotImplementedError
+
+    def _record_enums(self, classes: Sequence[type], timeout: Duration | None = None) -> None:
+        raise NotImplementedError
+
+    def _storing(self, kind: RowOp, record: Record, expect: Mapping[str, Any] | None = None) -> Operation:
+        if (operation := self._new_operation(kind, record, expect))._unrecorded:
+            self._record_enums(operation._unrecorded)
+        return operation
 
     def new_insert(self, record: Record = None) -> Operation:
         """Return an INSERT operation for a session's `apply()`. It fails if the key exists.
@@ -59,19 +74,19 @@ class NewOperations[Operation]:
         Args:
             record: The row's values, as a dict or in column order. They can also be set with `op["name"] = value`.
         """
-        return self._new_operation(RowOp.INSERT, record)
+        return self._storing(RowOp.INSERT, record)
 
     def new_insert_ignore(self, record: Record = None) -> Operation:
         """Return an INSERT_IGNORE operation, which does nothing if the key exists."""
-        return self._new_operation(RowOp.INSERT_IGNORE, record)
+        return self._storing(RowOp.INSERT_IGNORE, record)
 
     def new_upsert(self, record: Record = None) -> Operation:
         """Return an UPSERT operation, which inserts the row or updates the existing one."""
-        return self._new_operation(RowOp.UPSERT, record)
+        return self._storing(RowOp.UPSERT, record)
 
     def new_upsert_ignore(self, record: Record = None) -> Operation:
         """Return an UPSERT_IGNORE operation: an upsert that leaves immutable columns of an existing row unchanged."""
-        return self._new_operation(RowOp.UPSERT_IGNORE, record)
+        return self._storing(RowOp.UPSERT_IGNORE, record)
 
     def new_update(self, record: Record = None, *, expect: Mapping[str, Any] | None = None) -> Operation:
         """Return an UPDATE operation, which fails if the key does not exist.
@@ -81,11 +96,11 @@ class NewOperations[Operation]:
             expect: Values by column name. Unless the stored row has them, the operation fails, and its error has the
                 row's values as `current`.
         """
-        return self._new_operation(RowOp.UPDATE, record, expect)
+        return self._storing(RowOp.UPDATE, record, expect)
 
     def new_update_ignore(self, record: Record = None) -> Operation:
         """Return an UPDATE_IGNORE operation, which does nothing if the key does not exist."""
-        return self._new_operation(RowOp.UPDATE_IGNORE, record)
+        return self._storing(RowOp.UPDATE_IGNORE, record)
 
     def new_delete(self, record: Record = None, *, expect: Mapping[str, Any] | None = None) -> Operation:
         """Return a DELETE operation, which fails if the key does not exist. `expect` is as for `new_update()`."""

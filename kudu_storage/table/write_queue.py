@@ -322,6 +322,7 @@ class WriteQueue:
 def _takes(request: _Request, operation: WriteOperation, timeout_s: float | None) -> bool:
     operations = request.operations
     return (request.timeout_s == timeout_s and operations.schema is operation.schema
+            and operations.unrecorded == operation._unrecorded
             and operations.batch.size_bytes < BATCH_BYTES_MAX and operations.batch.count < WRITE_ROWS_MAX)
 
 
@@ -337,6 +338,7 @@ def _still_wanted(request: _Request) -> _Request:
         kept_rows += rows[row_first:row_end]
         kept_indirect[first:end] = indirect[first:end]
     kept = RowRequest(given.batch.restored(len(positions), bytes(kept_rows), bytes(kept_indirect)), given.schema)
+    kept.unrecorded = given.unrecorded
     kept.kinds = [given.kinds[position] for position in positions]
     kept.conditions = {new: given.conditions[old] for new, old in enumerate(positions) if old in given.conditions}
     kept.changes = {new: given.changes[old] for new, old in enumerate(positions) if old in given.changes}

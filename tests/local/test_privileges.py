@@ -2,7 +2,10 @@
 from __future__ import annotations
 
 import asyncio
+import dataclasses
+import enum
 import json
+import re
 
 import pytest
 from support.commands import refusal, run_ours, succeeds
@@ -103,6 +106,24 @@ def metric(master, name):
 def doctor(cluster):
     done = run_ours("cluster", "doctor", cluster.master_addresses)
     return done.returncode, " ".join(done.stdout.split())
+
+
+@pytest.mark.parametrize("remedy", ["write", "alter"])
+def test_a_user_who_may_not_alter_writes_objects_once_their_enums_are_recorded_as_advised(cluster, table, remedy):
+    level = enum.Enum("Level", "LOW HIGH")
+    entry = dataclasses.make_dataclass("Entry", [("id", int), ("n", level)])
+    with connect(cluster, "loader") as client:
+        with pytest.raises(KuduNotAuthorized, match="have a user who may alter the table write one") as refused:
+            (loading := client.table("db.t")).insert(entry(10, level.HIGH))
+        assert table.get(10) is None
+        if remedy == "write":
+            table.insert(entry(11, level.LOW))
+        else:
+            alterer = table.client.new_table_alterer(table)
+            eval("alterer." + re.search(r"alter_column\(.*\)", refused.value.advice)[0])
+            alterer.alter()
+        loading.insert(entry(10, level.HIGH))
+    assert table.get_object(entry, 10).n is level.HIGH
 
 
 def test_a_user_of_some_columns_reads_those_and_no_others(cluster, table, tmp_path):

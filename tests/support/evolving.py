@@ -2,6 +2,7 @@
 from __future__ import annotations
 
 import contextlib
+import re
 from itertools import count
 
 import pytest
@@ -14,7 +15,14 @@ from kudu_storage import Tablet, schema_of
 _NUMBERS = count()
 
 
-class SharedPlace:
+class Place:
+    def alter_as_advised(self, error):
+        alterer = self.alterer()
+        eval("alterer." + re.search(r"(alter_column\(.*\)) with the table's alterer", error.advice)[1])
+        alterer.alter()
+
+
+class SharedPlace(Place):
     """Each start is another user of a shared tablet, so earlier releases keep running."""
 
     def __init__(self, path, stack):
@@ -30,7 +38,7 @@ class SharedPlace:
         return self.open().new_table_alterer()
 
 
-class ClusterPlace:
+class ClusterPlace(Place):
     def __init__(self, client):
         self.client, self.name = client, f"table {next(_NUMBERS)}"
 

@@ -3,15 +3,18 @@ from __future__ import annotations
 
 import asyncio
 import collections
+import contextlib
 import dataclasses
 import enum
 import itertools
 import re
-from typing import Literal, NotRequired, TypedDict
+from typing import Literal, NamedTuple, NotRequired, TypedDict
 
 import pytest
+from support.evolving import SharedPlace
 
 from kudu_storage import AsyncTablet, Schema, Tablet, schema_of
+from kudu_storage.client import aio
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.table.evolution import alterations_for
 
@@ -23,8 +26,8 @@ def user(annotation):
     return dataclasses.make_dataclass("User", [("id", int), ("role", annotation)])
 
 
-def role(members, kind=enum.Enum, name="Role"):
-    return kind(name, members)
+def role(members, kind=enum.Enum, name="Role", **options):
+    return kind(name, members, **options)
 
 
 def release(members, kind=enum.Enum):
@@ -56,7 +59,11 @@ def meanings(cls):
     return {member.value: member.name for member in cls}
 
 
-@pytest.mark.parametrize("kind", [enum.Enum, enum.IntEnum, enum.StrEnum, enum.Flag, enum.IntFlag])
+class Digits(str, enum.Enum):       # noqa: UP042
+    """It numbers its members with text."""
+
+
+@pytest.mark.parametrize("kind", [enum.Enum, enum.IntEnum, enum.StrEnum, Digits, enum.Flag, enum.IntFlag])
 def test_a_change_is_refused_exactly_if_it_moves_a_member_or_gives_its_value_to_another(kind):
     old = role("A B C", kind)
     for count in range(1, 5):
@@ -115,11 +122,25 @@ def test_an_enum_of_any_size_grows_and_is_rolled_back(count):
         assert not is_accepted(first, release(changed))
 
 
-def test_a_long_enum_whose_values_spell_their_names_may_change_freely_unless_it_swaps_them():
-    values = {f"COUNTRY_{number}": f"country_{number}" for number in range(250)}
-    first = release(values, enum.StrEnum)
-    assert is_accepted(first, release([*"ABCDEFGHIJ", *list(values)[::2]], enum.StrEnum), first)
-    assert not is_accepted(first, release(values | {"COUNTRY_1": "country_2", "COUNTRY_2": "country_1"}, enum.StrEnum))
+@pytest.mark.parametrize("modules", [("orders", "payments"), ("models", "models")])
+@pytest.mark.parametrize("comment", ["", "x" * 190], ids=["listed", "summed"])
+def test_two_enums_of_one_name_do_not_collide(modules, comment):
+    def both(*members):
+        enums = [role(names, name="Status", module=module) for names, module in zip(members, modules, strict=False)]
+        return user(dataclasses.make_dataclass("Sale", [(f"field{n}", one) for n, one in enumerate(enums)]))
+
+    first = both("A B", "B A C")
+    opened(first, both("A B C", "B A C"), first, comment=comment)
+    for changed in both("B A", "B A C"), both("A B", "A B C"):
+        with pytest.raises(InvalidArgument, match="column 'role'"):
+            opened(first, changed, comment=comment)
+    assert is_accepted(both("A B"), first, both("A B")) and is_accepted(both("B A C"), first, both("B A C"))
+
+
+def test_a_record_that_fills_its_comment_makes_room_for_the_names_of_its_field():
+    for count in range(12, 18):
+        cls = release([f"MEMBER_{number}" for number in range(count)])
+        assert '"fields"' in alterations_for(opened(cls), schema_of(cls, "id"), True).changed[-1].comment
 
 
 def test_many_enums_share_a_column_with_its_comment():
@@ -161,9 +182,7 @@ def test_a_member_that_a_long_record_needs_is_removed_as_advised(place):
     del values["MEMBER_3"]
     with pytest.raises(InvalidArgument, match="lacks or has changed") as refused:
         place.start(release(values))
-    alterer = place.alterer()
-    eval("alterer." + re.search(r"(\w+\(.*\)) with the table's alterer", refused.value.advice)[1])
-    alterer.alter()
+    place.alter_as_advised(refused.value)
     place.start(release(values))
 
 
@@ -212,3 +231,183 @@ def test_the_names_of_a_field_come_last_in_a_comment_where_release_0_7_finds_the
     place.open(create=schema_of(user(Role), "id"))
     assert place.start(user(Role)).schema.columns[1].comment \
         == '{"enums":{"Role":{"ADMIN":1,"GUEST":2}}} {"fields": ["role"]}'
+
+
+# -- tables that no class opens ----------------------------------------------------------------------------------------
+PLAIN = schema_of({"id": "int64 key", "role": "int64"})
+User, ShiftedUser = user(Role), user(Shifted)
+
+
+def in_a_batch(users, record):
+    with users.atomic_batch() as batch:
+        batch.insert({"id": 2})
+        batch.insert(record)
+        batch.delete(2)
+
+
+def in_a_session(users, record, *, is_sessions_own=False):
+    with users.new_session() if isinstance(users, Tablet) else users.client.new_session(atomic=True) as session:
+        session.apply(users.new_upsert({"id": 1}))
+        session.apply((session if is_sessions_own and isinstance(users, Tablet) else users).new_upsert(record))
+
+
+def after_a_read(users, record):
+    users.insert((1, 1))
+    (found := users.get_object(User, 1)).role = record.role
+    users.update(found)
+
+
+WRITES = {
+    "row": lambda users, record: users.insert(record),
+    "list": lambda users, record: users.upsert_many([{"id": 1}, record]),
+    "model": lambda users, record: users.insert(pydantic.create_model("User", id=int, role=Role)(**vars(record))),
+    "tuple": lambda users, record: users.insert(NamedTuple("User", [("id", int), ("role", Role)])(**vars(record))),
+    "batch": in_a_batch,
+    "session": in_a_session,
+    "session's own": lambda users, record: in_a_session(users, record, is_sessions_own=True),
+    "update": after_a_read,
+}
+
+
+def require_recorded(users):
+    assert users.get_object(User, 1).role is Role.GUEST
+    for read in (lambda: users.get_object(ShiftedUser, 1), lambda: users.get(1).as_object(ShiftedUser),
+                 lambda: users.to_objects(ShiftedUser)):
+        with pytest.raises(InvalidArgument, match=SHIFT):
+            read()
+
+
+@pytest.mark.parametrize("write", WRITES.values(), ids=WRITES)
+def test_the_first_write_of_an_object_records_its_members(place, write):
+    first = place.open(create=PLAIN)
+    assert first.get(1) is None
+    write(users := place.open(), User(1, Role.GUEST))
+    require_recorded(users)
+    require_recorded(place.open())
+    with pytest.raises(InvalidArgument, match=SHIFT):       # It was opened before there was a record.
+        first.upsert(ShiftedUser(1, Shifted.GUEST))
+    schema = users.schema
+    users.upsert(User(1, Role.GUEST))
+    assert users.schema is schema
+    users.insert(user(Longer)(3, Longer.OWNER))
+    with pytest.raises(InvalidArgument, match="stores the member OWNER as 3"):
+        place.open().get_object(release("ADMIN GUEST BOT OWNER"), 3)
+
+
+@pytest.mark.parametrize("write", WRITES.values(), ids=WRITES)
+def test_a_tablet_that_is_not_shared_records_them_too(tmp_path, write):
+    with Tablet.create(tmp_path, PLAIN, durability="os") as users:
+        write(users, User(1, Role.GUEST))
+        require_recorded(users)
+
+
+@pytest.mark.parametrize("way", ["rows", "list", "batch"])
+def test_a_write_of_asyncio_records_the_members_in_its_turn(place, cluster_client, way):
+    async def write(users):
+        record = User(1, Role.ADMIN)
+        if way == "rows":
+            writes = [users.insert({"id": 1}), users.upsert(record), users.update({"id": 1, "role": 2})]
+            record.id = 2
+            await asyncio.gather(*writes)
+        elif way == "list":
+            await users.insert_many([User(1, Role.GUEST)])
+        else:
+            async with users.atomic_batch() as batch:
+                batch.insert(User(1, Role.GUEST))
+        assert await users.to_rows() == [(1, 2)]
+        with pytest.raises(InvalidArgument, match=SHIFT):
+            await users.get_object(ShiftedUser, 1)
+
+    async def main():
+        if cluster_client is None:
+            await write(AsyncTablet(place.open()))
+        else:
+            async with aio.connect(cluster_client.master_addrs) as client:
+                await write(await client.table(place.name))
+
+    place.open(create=PLAIN)
+    asyncio.run(main())
+    require_recorded(place.open())
+
+
+@pytest.mark.parametrize("way", ["blocking", "operation", "asyncio"])
+@pytest.mark.parametrize("remedy", ["write", "alter"])
+def test_a_transaction_refuses_an_object_until_its_members_are_recorded_as_advised(tmp_path, way, remedy):
+    async def write_async():
+        async with AsyncTablet(users).transaction() as transaction:
+            (found := await transaction.get_object(User, 1)).role = Role.GUEST
+            await transaction.update(found)
+
+    def write():
+        if way == "asyncio":
+            return asyncio.run(write_async())
+        with users.transaction() as transaction:
+            record = User(1, Role.GUEST)
+            return transaction.upsert(record) if way == "blocking" else transaction.apply(users.new_upsert(record))
+
+    with contextlib.ExitStack() as stack:
+        (users := (place := SharedPlace(tmp_path, stack)).open(create=PLAIN)).insert((1, 1))
+        with pytest.raises(InvalidArgument, match="write one User outside a transaction first") as refused:
+            write()
+        assert users.to_rows() == [(1, 1)]
+        users.insert(User(2, Role.ADMIN)) if remedy == "write" else place.alter_as_advised(refused.value)
+        write()
+        require_recorded(users)
+
+
+def test_an_enum_of_text_needs_no_record(place):
+    users = place.open(create=schema_of({"id": "int64 key", "role": "string"}))
+    for cls in role("ADMIN GUEST", enum.StrEnum), role({"ADMIN": "a", "GUEST": "g"}):
+        users.upsert(user(cls)(1, cls.GUEST))
+    assert place.open().schema.columns[1].comment == ""
+
+
+@pytest.mark.parametrize("kind", [enum.Enum, enum.IntEnum])
+def test_a_member_outside_an_object_is_checked_against_the_record(place, kind):
+    def calls(member):
+        return (lambda: users.upsert({"id": 1, "role": member}), lambda: users.upsert((1, member)),
+                lambda: users.upsert_many([(1, 2), (1, member)]), lambda: users.get((1, member)),
+                lambda: in_a_session(users, {"id": 1, "role": member}),
+                lambda: users.get_range((1, member)), lambda: users["role"] == member, lambda: users["role"] < member,
+                lambda: users["role"].in_list([member]), lambda: users.update_where(users["id"] == 1, {"last": member}),
+                lambda: users.update({"id": 1, "role": 2, "last": 2}, expect={"last": member}))
+
+    def in_a_session(users, record):
+        with users.new_session() as session:
+            session.apply(users.new_upsert(record))
+
+    cls = dataclasses.make_dataclass("User", [("id", int), ("role", Role), ("last", Role | None)])
+    place.start(cls, key=["id", "role"])
+    users = place.open()
+    for call in calls(role("ADMIN GUEST OWNER", kind).GUEST):
+        call()
+    for call in calls(role("OWNER ADMIN GUEST", kind).ADMIN):
+        with pytest.raises(InvalidArgument, match="stores the member ADMIN as 1"):
+            call()
+    assert users.to_rows() == [(1, 2, 2)]
+
+
+def test_a_member_within_json_is_checked_against_the_record(place):
+    users = place.start(user(dict[str, list[Role]]))
+    users.insert({"id": 1, "role": {"a": [role("ADMIN GUEST", enum.IntEnum).GUEST]}})
+    with pytest.raises(InvalidArgument, match=SHIFT):
+        users.insert({"id": 2, "role": {"a": [role("OWNER ADMIN GUEST", enum.IntEnum).GUEST]}})
+
+
+@pytest.mark.parametrize("comment", ["x" * 245, "é" * 128])
+def test_a_table_opens_despite_a_long_comment_and_takes_objects_once_that_is_shortened_as_advised(place, comment):
+    key, column = schema_of(User, "id")
+    place.open(create=Schema((key, dataclasses.replace(column, comment=comment)))).insert((1, 2))
+    (users := place.open()).add_missing_columns(User)
+    assert users.get_object(User, 1).role is Role.GUEST and place.open().schema.columns[1].comment == comment
+    with pytest.raises(InvalidArgument, match="has no room") as refused:
+        users.insert(User(2, Role.ADMIN))
+    place.alter_as_advised(refused.value)
+    users.insert(User(2, Role.ADMIN))
+    assert place.open().schema.columns[1].comment.startswith(comment[:100])
+    with pytest.raises(InvalidArgument, match="lacks or has changed"):
+        users.get_object(ShiftedUser, 1)
+
+
+def test_a_long_comment_is_kept_in_place_of_what_a_text_column_holds():
+    assert opened(user(str), comment="x" * 256).columns[1].comment == "x" * 256
