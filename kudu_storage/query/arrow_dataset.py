@@ -110,8 +110,9 @@ class SourceFragment:
 
 def _scanner(source: Source, at: ReadPoint, columns: Any, where: Any, limit: int | None,
              options: Mapping[str, Any]) -> Any:
-    names = _needed_columns(source, columns, where)
-    rows = ArrowStream(source.schema.project(names), source.scan(names, _predicates(source, where), limit, at))
+    names, predicates = _needed_columns(source, columns, where), _predicates(source, where)
+    blocks = at.evaluation and at.evaluation.opened(source, names, predicates, at)
+    rows = ArrowStream(source.schema.project(names), blocks or source.scan(names, predicates, limit, at))
     # pyarrow applies the whole filter again, so push-down cannot change the result (D1).
     return pyarrow.dataset.Scanner.from_batches(pyarrow.RecordBatchReader.from_stream(rows), columns=columns,
                                                 filter=where, **options)

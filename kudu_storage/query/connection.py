@@ -27,6 +27,7 @@ from kudu_storage.query.ddl.refusals import may_be_refused, refuse
 from kudu_storage.query.dispatch import Dispatcher, Remainder
 from kudu_storage.query.duckdb_protocol import joined_class, scan_base
 from kudu_storage.query.duckdb_scan import BindWatch, DuckDbScan
+from kudu_storage.query.evaluation import as_registered
 from kudu_storage.query.file_types import FileRead, as_asked_for, csv_reads_in
 from kudu_storage.query.interrupts import interruptible
 from kudu_storage.query.planner import Definitions, Planner, copied_values
@@ -202,7 +203,7 @@ class SqlConnection:
     def register(self, view_name: str, python_object: object) -> Self:
         """Make a data frame or another Python object known as a table in this connection."""
         refuse_write(Write("create", [view_name], "view"), self._scope())
-        self._connection.register(view_name, python_object)
+        self._connection.register(view_name, as_registered(python_object, self))
         self._shadowed.add(fold(view_name))
         self._name_files(view_name, python_object)
         self._database.definitions.outside_names.add(fold(view_name))
@@ -260,6 +261,8 @@ class SqlConnection:
 
         @functools.wraps(member)
         def call(*arguments: Any, **options: Any) -> Any:
+            if name == "from_arrow" and arguments:
+                arguments = (as_registered(arguments[0], self), *arguments[1:])
             result = interruptible(lambda: member(*arguments, **options), self._connection)
             if name in ("read_csv", "from_csv_auto", "table_function"):
                 reads = csv_reads_in(script_of(result.sql_query()).statements[0])
@@ -496,7 +499,7 @@ class SqlConnection:
             import_pyarrow()
             scanned, first = SourceDataset(source, self._snapshots.current), 1
             # DuckDB asks a dataset for its schema only once.
-            watch = self._connection.from_arrow(BindWatch(source.schema, self._snapshots))
+            watch = self._connection.from_arrow(BindWatch(source, self._snapshots))
             rows = self._connection.from_arrow(scanned).union(watch.filter("false"))
         columns = ", ".join(f"#{position} AS {quote(column)}"
                             for position, column in enumerate(column_names(source.schema), first))

@@ -7,8 +7,9 @@ import inspect
 import logging
 import sys
 from abc import ABCMeta
+from collections.abc import Callable
 from functools import cache
-from typing import Final
+from typing import Any, Final
 
 # The members of an ArrowScanSource that DuckDB uses, with the parameters of its methods.
 PROTOCOL_METHODS: Final = {"rows": ["self"], "accepts": ["self", "predicate"], "stream": ["self", "columns", "filters"]}
@@ -39,6 +40,28 @@ def _is_as_expected(base: type) -> bool:
 def joined_class(ours: type, base: type) -> type:
     """Return a subclass of one of our classes that DuckDB recognizes as a source."""
     return type(ours.__name__, (ours, base), {"__module__": ours.__module__})
+
+
+class _Watching:
+    on_read: Callable[[], None]
+
+    def stream(self, *arguments: Any) -> Any:
+        self.on_read()
+        return super().stream(*arguments)       # type: ignore[misc]
+
+    def __arrow_c_stream__(self, requested_schema: object = None) -> object:
+        """DuckDB accepts only objects that have this method, though it calls stream()."""
+        return self.stream(None, ())[0]
+
+
+def watched(given: object, on_read: Callable[[], None]) -> object:
+    """Return DuckDB's source for an object, which reports each scan. Other objects are returned as they are."""
+    try:
+        source = sys.modules["duckdb._sources"].adapt(given)
+    except (AttributeError, KeyError, TypeError):
+        return given
+    source.__class__, source.on_read = joined_class(_Watching, source.__class__), on_read
+    return source
 
 
 def may_have_collation(bound_type: object) -> bool:

@@ -63,7 +63,8 @@ class DuckDbScan:
         predicates = [predicate for one in pushed for predicate in one.predicates]
         schema = source.schema.project(names)
         at = self._snapshots.current()
-        blocks = scan_needed(source, names, predicates, at.needs.get(source.table_id), at)
+        blocks = (at.evaluation and at.evaluation.opened(source, names, predicates, at)) \
+            or scan_needed(source, names, predicates, at.needs.get(source.table_id), at)
         if len(names) < len(wanted):
             schema = Schema(tuple(wanted))
             blocks = _with_placeholders(blocks, schema, wanted.index(_PLACEHOLDER))
@@ -79,11 +80,11 @@ class DuckDbScan:
 class BindWatch:
     """A table without rows that reports each bind (K2), for a source that cannot. It uses only Arrow's protocol."""
 
-    def __init__(self, schema: Schema, snapshots: Snapshots) -> None:
-        self._schema, self._snapshots = schema, snapshots
+    def __init__(self, source: Source, snapshots: Snapshots) -> None:
+        self._schema, self.table_id, self._snapshots = source.schema, source.table_id, snapshots
 
     def __arrow_c_schema__(self) -> object:
-        self._snapshots.bind()
+        self._snapshots.bind(self.table_id)
         return ArrowStream(self._schema, ()).__arrow_c_schema__()
 
     def __arrow_c_stream__(self, requested_schema: object = None) -> object:

@@ -2,23 +2,22 @@
 
 O1  A write reads its rows with one query, so at one snapshot, which has none of the rows that it writes.
 O2  That query is bound once and run once, so its input may be a pipe. Its types are known only from its result.
-O3  A statement that reads the rows that it writes is checked (checked_writes.py). Only the rows that other writers have
-    changed meanwhile need another run.
+O3  A statement that reads the rows that it writes is checked (checked_writes.py). It runs again only if other writers
+    have changed them meanwhile.
 """
-import time
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, nullcontext, suppress
 from functools import cache
 from typing import Any, Final
 
-from kudu_storage.errors import Unsupported
 from kudu_storage.process.extras import import_pyarrow
-from kudu_storage.query.checked_writes import CheckedWrites
+from kudu_storage.query.checked_writes import CheckedQuery, CheckedWrites, free_places
 from kudu_storage.query.csv_guesses import without_guesses
 from kudu_storage.query.dml.conversions import Converter
 from kudu_storage.query.dml.parser import Change, Insert
 from kudu_storage.query.dml.row_queries import RowQuery, matched_columns, row_query
 from kudu_storage.query.dml.uuids import WITH_UUID_FLAGS, TypedUuids
+from kudu_storage.query.evaluation import Evaluation
 from kudu_storage.query.interrupts import interruptible
 from kudu_storage.query.outside_values import places_without_zone
 from kudu_storage.query.rounded_inputs import may_be_rounded, with_exact_inputs
@@ -32,7 +31,7 @@ from kudu_storage.query.row_stream import (
 )
 from kudu_storage.query.single_run import ROW, names_pipe
 from kudu_storage.query.source import Sink, Target, WritableCatalog
-from kudu_storage.query.sql_text import SqlStatement, fold
+from kudu_storage.query.sql_text import SqlStatement
 from kudu_storage.query.write_checks import check_rows, spool
 from kudu_storage.schema.arrow_types import STORED_TYPE
 from kudu_storage.schema.rules import AUTO_INCREMENTING_NAME
@@ -40,7 +39,8 @@ from kudu_storage.schema.schema import ColumnSchema, Schema
 lazy from kudu_storage.query.connection import SqlConnection
 
 _BATCH_ROWS: Final = 16_384
-_RERUNS_S: Final = 30.0
+# With these, a row of a query may depend on other rows of the same use of its table.
+_COMPARING_WORDS: Final = ("asof", "over", "pivot", "positional", "sample", "tablesample", "unpivot")
 _WITHOUT_NUMBERS: Final = ("BINARY", "BOOL", "DATE", "STRING", "UNIXTIME_MICROS", "VARCHAR")
 # A condition that fails a query for a row that would reach the Converter wrongly: DuckDB exports a UHUGEINT to Arrow as
 # a signed number. For other types it is true before the query runs.
@@ -58,51 +58,46 @@ class RowWriter:
         self._check_interrupt, self._find_table = check_interrupt, find_table
 
     def write(self, parsed: Insert | Change, values: Mapping[str, object]) -> int:
-        target, reads_itself = self._catalog.open_for_writing(parsed.table), self._reads_itself(parsed.table)
-        query = row_query(parsed, self._schema(target), reads_itself=reads_itself, is_retry=False)
-        has_pipe, deadline = names_pipe(self._statement, values), time.monotonic() + _RERUNS_S
+        target = self._catalog.open_for_writing(parsed.table)
+        query = row_query(parsed, self._schema(target))
+        if parsed.operation in ("insert", "insert_ignore"):
+            evaluation = Evaluation(target.source, self._connection._as_read)
+            with self._rows(parsed, target, query, values, evaluation) as rows:
+                return self._deliver(parsed, target, target.write, query, *rows)
 
-        def again(write: Callable[[RowStream], None]) -> None:
-            if has_pipe:
-                raise Unsupported("other writers have changed some of the statement's rows, and its pipe cannot be "
-                                  "read again for them", advice="CREATE TEMP TABLE ... AS for the pipe's rows")
-            retry = row_query(parsed, self._schema(target), reads_itself=reads_itself, is_retry=True)
-            with self._rows(parsed, target, retry, values, is_retry=True) as (schema, batches):
-                write(rows := RowStream(schema, batches, self._check_interrupt))
-            if (failure := rows.take_failure()) is not None:
-                raise failure
+        @contextmanager
+        def again(evaluation: Evaluation) -> Iterator[RowStream]:
+            with self._rows(parsed, target, query, values, evaluation, is_retry=True) as rows:
+                yield RowStream(*rows, self._check_interrupt)
 
-        while True:
-            checked = None
-            if isinstance(parsed, Change) or (parsed.operation == "upsert" and reads_itself):
-                checked = CheckedWrites(self._connection, target, parsed.operation,
-                                        [column.name for column in query.read], again)
-            with self._rows(parsed, target, query, values) as rows:
-                row_count = self._deliver(parsed, target, target.write if checked is None else checked.write, query,
-                                          *rows)
-            # A statement that has lost all its rows to other writers begins again, since its subquery may find others.
-            if row_count or not (checked and checked.missed_count and reads_itself) or has_pipe \
-                    or time.monotonic() > deadline:
-                return row_count
-
-    def _reads_itself(self, table: str) -> bool:
-        """Whether the statement may read its table a second time, also through a view or a macro."""
-        tokens, database = self._statement.tokens, self._connection._database
-        uses = [token for token, after in zip(tokens, [*tokens[1:], tokens[0]], strict=True)
-                if token.kind in ("word", "name") and fold(token.text) == fold(table) and after.word != "."]
-        return len(uses) > 1 or (fold(table) in database.stored_names
-                                 and not self._statement.words.isdisjoint(database.definitions.opaque_names))
+        statement, definitions = self._statement, self._connection._database.definitions
+        has_macro = not definitions.opaque_names.isdisjoint(statement.calls)
+        checked = CheckedWrites(self._connection, target, parsed.operation, CheckedQuery(
+            again, [column.name for column in query.read], names_pipe(statement, values),
+            has_macro or not statement.words.isdisjoint(_COMPARING_WORDS),
+            cache(lambda: () if has_macro else free_places(query, definitions.tree_of(query.text) or {}))))
+        with self._rows(parsed, target, query, values, checked.evaluation) as rows:
+            row_count = self._deliver(parsed, target, checked.write, query, *rows)
+        if checked.failure is not None:
+            raise checked.failure
+        return row_count
 
     @contextmanager
-    def _rows(self, parsed: Insert | Change, target: Target, query: RowQuery, values: Mapping[str, object], *,
-              is_retry: bool = False) -> Iterator[tuple[Any, Iterator[Any]]]:
+    def _rows(self, parsed: Insert | Change, target: Target, query: RowQuery, values: Mapping[str, object],
+              evaluation: Evaluation, *, is_retry: bool = False) -> Iterator[tuple[Any, Iterator[Any]]]:
         """Run the query, and yield the Arrow schema and the batches of its rows."""
         converted = list(query.columns or self._schema(target))[query.key_count:]
         converter = self._converter(any(column.type.name in ("DATE", "UNIXTIME_MICROS") for column in converted))
         has_binary = any(column.type.name == "BINARY" for column in converted)
-        with self._running(query.text, values, converted, WITH_UUID_FLAGS if has_binary else "*",
-                           is_retry=is_retry) as reader:
-            yield self._converted(parsed, target, query, TypedUuids(reader) if has_binary else reader, converter)
+        self._connection._snapshots.evaluation = evaluation
+        try:
+            with self._running(query.text, values, converted, WITH_UUID_FLAGS if has_binary else "*",
+                               is_retry=is_retry) as reader:
+                schema, batches = self._converted(parsed, target, query, TypedUuids(reader) if has_binary else reader,
+                                                  converter)
+                yield schema, evaluation.pinned(batches)
+        finally:
+            self._connection._snapshots.evaluation = None
 
     def create_and_fill(self, table: str, text: str, values: Mapping[str, object],
                         create: Callable[[Any], bool]) -> int | None:

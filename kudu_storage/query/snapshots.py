@@ -16,6 +16,7 @@ from typing import Any
 
 from kudu_storage.common import hybrid_time
 from kudu_storage.query.source import Moment, NeededRows, ReadPoint
+lazy from kudu_storage.query.evaluation import Evaluation
 
 
 @dataclass(slots=True)
@@ -38,11 +39,12 @@ class Snapshots:
         self._timestamp = timestamp
         self._transaction: Moment | None = None
         self.ordered: set[str] = set()      # see ReadPoint
+        self.evaluation: Evaluation | None = None
         self._current = self._new()
         self._call: _Call | None = None
 
     def _new(self) -> ReadPoint:
-        return ReadPoint(self._timestamp, self.ordered, self._transaction)
+        return ReadPoint(self._timestamp, self.ordered, self._transaction, self.evaluation)
 
     @property
     def is_in_transaction(self) -> bool:
@@ -60,6 +62,8 @@ class Snapshots:
         """Within a call, record what its next query needs of its tables (B4) and which it filters, by their IDs."""
         assert self._call is not None
         self._call.unbound_needs, self._call.at.needs, self._call.filtered = needs, {}, filtered
+        if self.evaluation is not None:
+            self.evaluation.use_count = 0
 
     def is_filtered(self, table_id: str) -> bool:
         """Whether the query that is being bound is expected to give the table's scan a filter (estimates.py)."""
@@ -67,6 +71,8 @@ class Snapshots:
 
     def bind(self, table_id: str = "") -> None:
         """Record that DuckDB binds a table (B1). It does so on the caller's thread."""
+        if self.evaluation is not None:
+            self.evaluation.use_count += table_id == self.evaluation.table_id
         if (call := self._call) is not None and call.thread_id == threading.get_ident():
             call.has_bound = True
             call.at.needs.pop(table_id, None)

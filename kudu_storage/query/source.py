@@ -18,6 +18,7 @@ from kudu_storage.table.outcomes import WriteReport
 from kudu_storage.table.predicates import Predicate
 from kudu_storage.table.rankings import Ranking
 lazy from kudu_storage.query.ddl import DdlResult, Listing, Statement
+lazy from kudu_storage.query.evaluation import Evaluation
 lazy from kudu_storage.table.trial import TrialTarget
 
 # Writes an Arrow stream to a table with the named row operation, and reports the rejected rows.
@@ -56,8 +57,9 @@ class ReadPoint:
     """What one query reads. The queries of a transaction share a Moment."""
 
     def __init__(self, timestamp: int | None = None, ordered: Collection[str] = (),
-                 shared: Moment | None = None) -> None:
-        self.moment = shared or Moment(timestamp)
+                 shared: Moment | None = None, evaluation: Evaluation | None = None) -> None:
+        self.moment = evaluation.moment if evaluation else shared or Moment(timestamp)
+        self.evaluation = evaluation    # if the query is that of a write
         self.ordered = ordered          # the IDs of the tables whose rows the query matches by position (Q4)
         self.needs: dict[str, NeededRows] = {}      # by table ID; a table without an entry is needed whole
         self.lock = self.moment.lock

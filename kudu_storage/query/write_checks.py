@@ -1,6 +1,6 @@
 """Checks all rows of a statement without writing any, for `dry_run` and `check_first`."""
 import tempfile
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing, contextmanager
 from typing import Any, Final
 
@@ -32,6 +32,12 @@ class Spool:
 
     def add(self, batch: Any) -> None:
         self._writer.write_batch(batch)
+
+    def passing(self, batches: Iterable[Any]) -> Iterator[Any]:
+        """Add each batch, and yield it."""
+        for batch in batches:
+            self.add(batch)
+            yield batch
 
     def batches(self) -> Iterator[Any]:
         """Yield all that was added. Nothing more can be added."""

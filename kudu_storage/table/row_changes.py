@@ -5,7 +5,8 @@ C2  A row is written on the condition that the cells that were read are unchange
     evaluates the row again. A row that is deleted meanwhile is no error. Only the rows that were written are counted.
 C3  One request is in flight at a time, so the leader need not decide a request on top of the previous one.
 C4  A retry that finds a row changed again holds the tablet: its leader delays other writes until the next retry, for a
-    time that doubles. So a statement gets its turn at a hot row. A hold orders writes, and no result depends on it.
+    time that doubles. So a statement gets its turn at a hot row. One whose retries outlast the longest hold asks for
+    none. A hold orders writes, and no result depends on it.
 """
 import contextlib
 import itertools
@@ -13,7 +14,7 @@ import math
 import os
 import time
 from collections.abc import Iterable, Iterator, Mapping
-from typing import Any, Final, Protocol
+from typing import Any, Final, Protocol, cast
 
 from kudu_storage._native.applying.decisions import cell_value
 from kudu_storage._native.columns.arrow import ArrowStream
@@ -47,14 +48,19 @@ BATCH_BYTES: Final = MIB // 2
 # New values are repeated for each row, so blocks of keys are cut into parts with about so many bytes of them.
 _VALUE_BYTES_MAX: Final = MIB
 _FIRST_HOLD_MS: Final = 25
-_RETRIES_MAX: Final = 40
+_HELD_RETRIES: Final = 10
+# Without a timeout, a statement gives up after this time and so many retries. One that is too slow for a hold has few.
+_RETRIES_S: Final = 30.0
+_RETRIES: Final = 40
+_SLOW_RETRIES: Final = 4
 _ERRORS_MAX: Final = 1000
+_LISTED_KEYS_MAX: Final = 5
 _ANY_CELL_BYTES: Final = 2**31 - 1
 
 
 class ChangedTable(Protocol):
     def _new_batch(self, schema: Schema) -> RowBatch: ...
-    def _timeout_error(self, text: str) -> Exception: ...
+    def _timeout_error(self, text: str) -> Any: ...
 
 
 class Statement:
@@ -65,18 +71,25 @@ class Statement:
     Attributes:
         read: The key columns, and then the others that the statement reads.
         row_count: The rows that were written.
-        missed_count: The times that a row was found changed or deleted.
+        missed: The errors of the first rows that the last attempt has found changed, which were `missed_count`.
     """
 
     def __init__(self, table: ChangedTable, schema: Schema, op: RowOp, read_names: Iterable[str]) -> None:
         self._table, self._schema, self._op = table, schema, op
+        self.expect(read_names)
+        self.row_count = self.missed_count = self._rejected_count = self._hold_ms = 0
+        self._holder = int.from_bytes(os.urandom(8))
+        self._retries_deleted = False       # whether a deleted row counts as a changed one
+        self.missed: list[RowError] = []
+        self._errors: list[RowError] = []
+        self._changed: list[ColumnBlock] = []
+
+    def expect(self, read_names: Iterable[str]) -> None:
+        """Set the columns that later requests expect to be unchanged."""
+        schema = self._schema
         self._columns = sorted({column_position(schema, name) for name in read_names}
                                - set(range(schema.key_column_count)))
         self.read = schema.project([*schema.primary_keys(), *(schema.names[place] for place in self._columns)])
-        self.row_count = self.missed_count = self._rejected_count = self._hold_ms = 0
-        self._holder = int.from_bytes(os.urandom(8))
-        self._errors: list[RowError] = []
-        self._changed: list[ColumnBlock] = []
 
     def requests(self, op: RowOp, operations: Any, as_read: Any) -> Iterator[RowRequest]:
         """Yield the requests for two Arrow streams of the same rows: their operations, and their columns of `read`."""
@@ -110,14 +123,17 @@ class Statement:
         changed: dict[int, dict[str, Any]] = {}     # with their current values
         for position, outcome in sorted(outcomes.items()):
             if isinstance(outcome, missed):
-                self.missed_count += 1
-                if isinstance(outcome, ConditionFailed) or self._op is RowOp.UPSERT:
+                if isinstance(outcome, ConditionFailed) or self._retries_deleted:
                     changed[position] = getattr(outcome, "current", {})
             elif isinstance(outcome, RowError):
                 self.add(WriteReport(0, 1, (outcome,)))
             elif isinstance(outcome, Exception):
                 raise outcome
         if changed:
+            if not self._changed:
+                self.missed, self.missed_count = [], 0
+            self.missed += [cast(RowError, outcomes[place]) for place in changed][:_ERRORS_MAX - len(self.missed)]
+            self.missed_count += len(changed)
             # A leader reports only so many bytes of current values. The other rows get theirs in a retry.
             rows = request.conditions[EVERY_ROW].at(request.batch, changed).cells(request.batch.client_schema)
             read = self._schema.project([self._schema.names[place] for place in rows[0]])
@@ -129,16 +145,27 @@ class Statement:
 
     def changed_rows(self, timeout_s: float | None) -> Iterator[list[ColumnBlock]]:
         """Yield the rows that were found changed, as the leader had them, until their requests find no more (C2)."""
-        deadline = time.monotonic() + (math.inf if timeout_s is None else timeout_s)
+        began, fastest_ms = time.monotonic(), math.inf
         for retry in itertools.count():
-            changed, self._changed = self._changed, []
-            self._hold_ms = min(_FIRST_HOLD_MS << retry, HOLD_MS_MAX) if changed else 0
+            changed, self._changed, self._hold_ms = self._changed, [], 0
             if not changed:
                 return
-            if retry == _RETRIES_MAX or time.monotonic() > deadline:
-                raise self._table._timeout_error(f"other writers kept changing {sum(map(len, changed))} of the "
-                                                 f"statement's rows, which it has evaluated {retry + 1} times")
+            now, is_slow = time.monotonic(), retry > 0 and fastest_ms > HOLD_MS_MAX
+            if (timeout_s is not None and now > began + timeout_s) or (
+                    retry >= _SLOW_RETRIES if is_slow else retry >= _RETRIES and now > began + _RETRIES_S):
+                error = self._table._timeout_error(f"{self.describe_missed()}, after each of {retry + 1} evaluations")
+                error.advice = ("increment() or a faster statement for these rows; compute the slow part of a SQL "
+                                "statement first, with CREATE TEMP TABLE ... AS")
+                raise error
+            if retry < _HELD_RETRIES and not is_slow:
+                self._hold_ms = int(min(max(_FIRST_HOLD_MS << retry, 2 * fastest_ms if retry else 0), HOLD_MS_MAX))
             yield changed
+            fastest_ms = min(fastest_ms, 1000 * (time.monotonic() - now))
+
+    def describe_missed(self) -> str:
+        keys = ", ".join(str(error.key) for error in self.missed[:_LISTED_KEYS_MAX])
+        return (f"other writers have changed {self.missed_count} of the statement's rows, which are not written "
+                f"({keys}{', ...' * (self.missed_count > _LISTED_KEYS_MAX)})")
 
     def add(self, report: WriteReport) -> None:
         self.row_count += report.rows

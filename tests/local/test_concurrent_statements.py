@@ -10,9 +10,9 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from decimal import Decimal
 
-import duckdb
 import pyarrow
 import pytest
+from support import duckdb_releases
 from support.models.interleaving import before_requests
 
 import kudu_storage.client as kudu
@@ -20,10 +20,11 @@ from kudu_servers.local import LocalCluster
 from kudu_storage import AsyncTablet, Tablet, schema_of
 from kudu_storage.client import aio
 from kudu_storage.client.cluster import write_conditions
-from kudu_storage.errors import KuduTimedOut, RowErrors, Unsupported
+from kudu_storage.errors import KuduTimedOut, RowErrors
 from kudu_storage.table import row_changes
 
 pytestmark = pytest.mark.simulated_servers
+duckdb = duckdb_releases.duckdb
 COLUMNS = {"id": "int64 key", "n": "int64", "owner": "string"}
 NUMBERS = itertools.count()
 KINDS = ["tablet", "guest", "cluster"]
@@ -167,11 +168,15 @@ STATEMENTS = {
     "UPDATE {t} SET n = 7": (2, {0: 7, 2: 7}),
     "UPDATE {t} x SET n = 7 WHERE x::VARCHAR NOT LIKE '%10%'": (1, {0: 10, 2: 7}),
     "UPDATE {t} SET n = 7 WHERE COLUMNS('^[n]$') < 5": (1, {0: 10, 2: 7}),
-    "UPDATE {t} SET n = n + count(*) OVER ()": (2, {0: 12, 2: 4}),
+    "UPDATE {t} SET n = n + count(*) OVER ()": (2, {0: 13, 2: 4}),
     "UPDATE {t} SET n = n + d FROM (SELECT range AS k, 2 AS d FROM range(3)) WHERE id = k": (2, {0: 12, 2: 3}),
     "UPDATE a SET n = a.n + b.n FROM {t} a JOIN {t} b ON a.id = b.id": (2, {0: 20, 2: 2}),
     "UPDATE {t} SET n = (SELECT n FROM {t} WHERE id = 0) + 1 WHERE id = 0": (1, {0: 11, 2: 1}),
     "UPDATE {t} SET n = 7 WHERE id = (SELECT min(id) FROM {t} WHERE n = 1)": (1, {0: 10, 2: 7}),
+    "UPDATE {t} SET n = n - (SELECT min(n) FROM {t})": (2, {0: 9, 2: 0}),
+    "UPDATE {t} SET n = n + (SELECT count(*) FROM {t}), owner = uuid()::VARCHAR || now()": (2, {0: 13, 2: 4}),
+    "CREATE TEMP MACRO low(x) AS min(x) OVER (); UPDATE {t} SET n = n - low(n)": (2, {0: 9, 2: 0}),
+    "DELETE FROM {t} WHERE id = (SELECT min(id) FROM {t} WHERE id > 0)": (1, {0: 10}),
     "DELETE FROM {t} WHERE n = 1": (1, {0: 10}),
     "DELETE FROM {t} WHERE n > 0": (2, {}),
     "DELETE {t} FROM {t} NATURAL JOIN (SELECT 1 AS n)": (1, {0: 10}),
@@ -226,15 +231,132 @@ def test_a_retry_takes_no_other_key_for_its_own(create, client, monkeypatch, str
     assert [row["n"] for row in table.get_many(keys)] == [11, 1, 1, 1, 1, 11]
 
 
+# Each makes the table known as v, or is the text that stands for it.
+OTHER_NAMES = {
+    "view": lambda connection, table, name: connection.execute(f"CREATE TEMP VIEW v AS FROM {name}") and "v",
+    "macro": lambda connection, table, name: connection.execute(f"CREATE TEMP MACRO v() AS TABLE FROM {name}") and
+        "v()",
+    "relation": lambda connection, table, name: connection.register("v", connection.table(name)) and "v",
+    "table": lambda connection, table, name: connection.register("v", table) and "v",
+    "function": lambda connection, table, name: f"query_table('{name}')",
+    "string": lambda connection, table, name: f"'{name}'",
+}
+
+
+@pytest.mark.parametrize("create", ["cluster"], indirect=True)
+@pytest.mark.parametrize("way", OTHER_NAMES)
+def test_the_table_is_checked_under_any_name(create, client, duckdb, monkeypatch, way):
+    table = create(rows=[(key, 1, None) for key in range(3)])
+    with client.duckdb(writable=True) as connection:
+        other = OTHER_NAMES[way](connection, table, name := table.name)
+        before_requests(monkeypatch, lambda: table.increment(0, {"n": 1}))
+        assert connection.execute(f"UPSERT INTO {name} (id, n) SELECT id, n + 10 FROM {other}").rowcount == 3
+        before_requests(monkeypatch, lambda: table.increment(1, {"n": 5}))
+        assert connection.execute(f"UPDATE {name} SET n = n - (SELECT min(n) FROM {other})").rowcount == 3
+        assert rows_of(table) == [(0, 1, None), (1, 5, None), (2, 0, None)]
+        connection.execute(f"CREATE TEMP VIEW free AS SELECT id FROM {other} WHERE owner IS NULL")
+        before_requests(monkeypatch, lambda: table.update({"id": 1, "owner": "other"}))
+        assert connection.execute(f"DELETE FROM {name} WHERE id IN (FROM free)").rowcount == 2
+    assert rows_of(table) == [(1, 5, "other")]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("create", ["tablet", "cluster"], indirect=True)
+@pytest.mark.parametrize("verb", ["INSERT", "UPSERT"])
+def test_a_scan_that_opens_late_misses_the_rows_of_its_statement(create, verb):
+    create(rows=[(1, 1, None)])
+    assert create.run(f"SET threads = 1; {verb} INTO {{t}} (id) FROM range(2, 400_000) UNION ALL SELECT -id FROM {{t}}"
+                      ) == 399_999
+    create.run("RESET threads; SELECT 1")
+
+
+def test_an_upsert_expects_only_the_columns_that_it_has_read(create, monkeypatch):
+    table = create(rows=[(key, key, None) for key in range(3)])
+    before_requests(monkeypatch, *[lambda: table.update({"id": 0, "owner": str(next(NUMBERS))})] * 100)
+    assert create.run("UPSERT INTO {t} (id, n) SELECT k, k + 10 FROM range(3) r(k) "
+                      "WHERE k + 10 > (SELECT max(n) FROM {t})") == 3
+    assert [n for _, n, _ in rows_of(table)] == [10, 11, 12]
+
+
+def test_a_statement_fails_if_its_written_rows_depend_on_a_changed_one(create, monkeypatch):
+    table = create(rows=[(key, 100 * key, None) for key in range(1, 4)])
+    before_requests(monkeypatch, lambda: table.increment(1, {"n": 1}))
+    with pytest.raises(RowErrors, match=r"not written \(\{'id': 1\}\).*2 rows are written.*CREATE TEMP") as raised:
+        create.run("UPDATE {t} SET n = n - (SELECT min(n) FROM {t})")
+    assert [error.key for error in raised.value.errors] == [{"id": 1}]
+    assert [n for _, n, _ in rows_of(table)] == [101, 100, 200]
+    before_requests(monkeypatch, lambda: table.increment(2, {"n": 1}))
+    create.run("CREATE TEMP TABLE m AS SELECT min(n) FROM {t}; UPDATE {t} SET n = n - (FROM m)")
+    assert [n for _, n, _ in rows_of(table)] == [1, 1, 100]
+    before_requests(monkeypatch, lambda: table.insert((4, -1)))
+    with pytest.raises(RowErrors, match=r"not written \(\{'id': 4\}\).*2 rows are written"):
+        create.run("UPSERT INTO {t} (id, n) SELECT (SELECT max(id) FROM {t}) + k, k FROM range(1, 4) r(k)")
+
+
+@pytest.mark.slow
+@pytest.mark.real_time
+@pytest.mark.parametrize("count", [1, 3])
+@pytest.mark.parametrize("verb", ["UPDATE {t} SET owner = concat(owner, 'x'), n = epoch_us(now())", "DELETE FROM {t}"])
+def test_workers_claim_each_job_once(create, count, verb):
+    table = create(rows=[(key, 0, None) for key in range(48)])
+    claim = f"{verb} WHERE id IN (SELECT id FROM {{t}} WHERE owner IS NULL ORDER BY id LIMIT {count})"
+
+    def work(_):
+        claimed = sum(itertools.islice(iter(lambda: create.run(claim), 0), 49))
+        assert not table.scan(table["owner"].is_null()).read_all_tuples()
+        return claimed
+
+    with ThreadPoolExecutor(6) as pool:
+        assert sum(pool.map(work, range(6))) == 48
+    assert {owner for *_, owner in rows_of(table)} <= {"x"}
+
+
+@pytest.mark.filterwarnings("ignore:.*not UTF-8")
+@pytest.mark.parametrize("create", ["tablet"], indirect=True)
+def test_text_that_is_only_tested_or_set_need_not_be_utf8(create):
+    create(rows=[(key, 0, "a\udcff") for key in range(2)])
+    assert create.run("UPDATE {t} SET owner = 'x' WHERE id = (SELECT min(id) FROM {t})") == 1
+    assert create.run("DELETE FROM {t} WHERE owner IS NOT NULL") == 2
+
+
+@pytest.mark.real_time
+@pytest.mark.parametrize("create", ["tablet"], indirect=True)
+def test_a_statement_that_is_too_slow_for_a_hold_asks_for_none(create, monkeypatch):
+    table, holds, note = create(rows=[(0, 0, None), (1, 0, None)]), [], row_changes.Statement.note
+    monkeypatch.setattr(row_changes, "HOLD_MS_MAX", 10)
+    monkeypatch.setattr(row_changes.Statement, "note", lambda *given: holds.append(given[0]._hold_ms) or note(*given))
+    before_requests(monkeypatch, *[lambda: table.increment(0, {"n": 1})] * 5)
+    slow = "(sleep_ms(20 + id * 0) IS NULL)::INT"
+    with pytest.raises(TimeoutError, match=r"\{'id': 0\}.*1 rows are written.*try: .*CREATE TEMP TABLE"):
+        create.run(f"UPDATE {{t}} SET n = n + 100 * {slow}")
+    assert holds == [0, 10, 0, 0, 0] and rows_of(table) == [(0, 5, None), (1, 100, None)]
+    before_requests(monkeypatch, lambda: table.increment(0, {"n": 1}))
+    assert create.run(f"CREATE TEMP TABLE d AS SELECT id, {slow} AS d FROM {{t}} WHERE id = 0; "
+                      "UPDATE {t} SET n = n + 100 * d FROM d WHERE d.id = {t}.id") == 1
+    assert table.get(0)["n"] == 106
+
+
+class Once:
+    """DuckDB cannot tell that its second stream is empty."""
+
+    def __init__(self, reader):
+        self.reader, self.schema = reader, reader.schema
+
+    def __arrow_c_stream__(self, requested_schema=None):
+        return self.reader.__arrow_c_stream__()
+
+
 @pytest.mark.real_time
 @pytest.mark.parametrize("create", ["cluster"], indirect=True)
-@pytest.mark.parametrize("is_pipe", [False, True])
-def test_an_input_that_is_used_up_is_not_taken_for_empty(create, client, monkeypatch, is_pipe):
+@pytest.mark.parametrize("kind", ["pipe", "reader", "stream", "relation"])
+def test_an_input_that_is_used_up_is_not_taken_for_empty(create, client, monkeypatch, kind):
     table = create(rows=[(0, 1, None), (1, 1, None)])
 
     def kept(connection):
-        if not is_pipe:
-            return connection.register("kept", pyarrow.table({"n": [2]}).to_reader()) and "kept"
+        if kind != "pipe":
+            rows = pyarrow.table({"n": [2]}).to_reader()
+            rows = rows if kind == "reader" else Once(rows)
+            return connection.register("kept", connection.from_arrow(rows) if kind == "relation" else rows) and "kept"
         os.write((ends := os.pipe())[1], b"n\n2\n")
         os.close(ends[1])
         stack.callback(os.close, ends[0])
@@ -243,7 +365,7 @@ def test_an_input_that_is_used_up_is_not_taken_for_empty(create, client, monkeyp
     delete = f"DELETE FROM {table.name} WHERE n NOT IN (FROM {{}})"
     with client.duckdb(writable=True) as connection, contextlib.ExitStack() as stack:
         before_requests(monkeypatch, lambda: table.update((0, 2)))
-        with pytest.raises(Unsupported if is_pipe else duckdb.Error, match=r"CREATE TEMP TABLE|consumed"):
+        with pytest.raises(RowErrors, match=r"cannot be read again.*1 rows are written.*CREATE TEMP TABLE"):
             connection.execute(delete.format(kept(connection)))
         assert rows_of(table) == [(0, 2, None)]
         table.upsert((1, 1))

@@ -12,5 +12,5 @@ def repeated_row(block: ColumnBlock, count: int) -> ColumnBlock:
 def extended_rows(block: ColumnBlock, first: int, count: int, row: ColumnBlock, schema: Schema) -> ColumnBlock:
     """Return some rows of a block, each followed by the cells of `row`. `schema` has the columns of both."""
 
-def rows_except(block: ColumnBlock, keys: list[bytes], excluded: Container[bytes]) -> ColumnBlock:
+def rows_except[Key](block: ColumnBlock, keys: list[Key], excluded: Container[Key]) -> ColumnBlock:
     """Return the rows whose keys are not excluded. `keys` has one for each row."""

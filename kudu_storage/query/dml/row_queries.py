@@ -1,15 +1,12 @@
 """Builds the one query whose result has a statement's operations, and says which column each value is for. Pure."""
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Final
 
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.query.dml.parser import Change, Insert, Value
 from kudu_storage.query.sql_text import fold, quote
 from kudu_storage.query.sql_text.columns import column_names, default_of
 from kudu_storage.schema.schema import ColumnSchema, Schema
-
-CHANGED_KEYS: Final = "keys of the changed rows"     # a table with the columns k0, k1 and so on
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,10 +27,10 @@ class RowQuery:
     read: Sequence[ColumnSchema] = ()
 
 
-def row_query(statement: Insert | Change, schema: Schema, *, reads_itself: bool, is_retry: bool) -> RowQuery:
-    """The retry of a Change has only the rows of CHANGED_KEYS. Raises InvalidArgument."""
+def row_query(statement: Insert | Change, schema: Schema) -> RowQuery:
+    """Raises InvalidArgument."""
     if isinstance(statement, Change):
-        return _of_change(statement, schema, reads_itself, is_retry)
+        return _of_change(statement, schema)
     columns = None if statement.is_by_name else _inserted(statement, schema, statement.columns)
     if isinstance(statement.rows, str):
         return RowQuery(f"{statement.ctes} FROM ({statement.rows})" if statement.ctes else statement.rows, columns)
@@ -54,7 +51,7 @@ def matched_columns(statement: Insert | Change, query: RowQuery, schema: Schema,
     return dict(zip(places, query.columns, strict=True))
 
 
-def _of_change(change: Change, schema: Schema, reads_itself: bool, is_retry: bool) -> RowQuery:
+def _of_change(change: Change, schema: Schema) -> RowQuery:
     changed = _named(schema, [name for name, _ in change.assignments])
     for column in changed:
         if column.is_key:
@@ -67,33 +64,26 @@ def _of_change(change: Change, schema: Schema, reads_itself: bool, is_retry: boo
     keys = [cells[name] for name in schema.primary_keys()]
     compared = ", ".join(map(as_compared_by_kudu, keys, schema.key_columns, strict=True))
     values = [_or_default(value, column) for (_, value), column in zip(change.assignments, changed, strict=True)]
-    read = _read_columns(change, schema, changed if reads_itself else ())
+    read = _returned_columns(change, schema)
     query = (f"{', '.join([*keys, *values, *(cells[column.name] for column in read)])} FROM {change.tables} "
              f"WHERE ({change.condition})")
     if change.is_join:      # a row may have several matches, and an outer join may return none of the table's
         query = f"DISTINCT ON ({compared}) {query} AND {keys[0]} IS NOT NULL"
-    if is_retry:
-        if any(token.word == "over" for token in change.reading):
-            query += " QUALIFY count(*) OVER () > 0"        # a window must still have all rows
-        # The tests of single columns are those that the planner gives to the scan.
-        for place, key in enumerate(keys):
-            query += f" AND {key} IN (SELECT k{place} FROM {quote(CHANGED_KEYS)})"
-        wanted = (as_compared_by_kudu(f"k{place}", column) for place, column in enumerate(schema.key_columns))
-        query += f" AND ({compared}) IN (SELECT {', '.join(wanted)} FROM {quote(CHANGED_KEYS)})"
     return RowQuery(f"{change.ctes} SELECT {query}", [*schema.key_columns, *changed], len(keys), read=read)
 
 
-def _read_columns(change: Change, schema: Schema, also: Sequence[ColumnSchema]) -> list[ColumnSchema]:
-    """Return the columns outside the key that a statement may read: those that it names, or else all."""
-    words = ["", *(token.word for token in change.reading), "", ""]
-    named = set(names := [fold(token.text) for token in change.reading])
-    # The table's name stands for the whole row, unless it qualifies a column or is in a FROM clause.
-    reads_row = not {"columns", "natural", "#"}.isdisjoint(words) or any(
-        name == fold(change.alias) and (words[place + 2] == "*" if words[place + 1] == "." else
-                                        words[place - 1] not in ("from", "join", "as", fold(change.table)))
-        for place, name in enumerate(names, 1))
-    return [column for column, name in zip(schema, column_names(schema), strict=True)
-            if not column.is_key and (reads_row or fold(name) in named or column in also)]
+def _returned_columns(change: Change, schema: Schema) -> list[ColumnSchema]:
+    """Return the columns that a statement names, to save their lookup (checked_writes.H1).
+
+    Text that is only tested for a value need not be UTF-8, so DuckDB must not get it.
+    """
+    words = ["", "", *(fold(token.text) for token in change.reading), ""]
+    tested = {word for place, word in enumerate(words) if words[place + 1:place + 4] == ["is", "not", "null"]}
+    named = {word for place, word in enumerate(words[2:-1], 2)
+             if change.reading[place - 2].kind in ("word", "name") and words[place + 1] not in ("(", ".")
+             and (words[place - 1] != "." or words[place - 2] == fold(change.alias))}
+    return [column for column, name in zip(schema, map(fold, column_names(schema)), strict=True)
+            if not column.is_key and name in named and not (name in tested and column.type.is_binary)]
 
 
 def as_compared_by_kudu(value: str, column: ColumnSchema) -> str:
