@@ -16,6 +16,11 @@ _NUMBERS = count()
 
 
 class Place:
+    is_kudu = False     # Its servers have neither conditional writes nor atomic batches.
+
+    def expect(self, **values):
+        return None if self.is_kudu else values
+
     def alter_as_advised(self, error):
         alterer = self.alterer()
         eval("alterer." + re.search(r"(alter_column\(.*\)) with the table's alterer", error.advice)[1])
@@ -73,11 +78,13 @@ def cluster_client(request, tmp_path_factory):
 
 
 @pytest.fixture
-def place(cluster_client, tmp_path):
+def place(request, cluster_client, tmp_path):
     if cluster_client is None:
         with contextlib.ExitStack() as stack:
             yield SharedPlace(tmp_path, stack)
     else:
-        yield (found := ClusterPlace(cluster_client))
+        found = ClusterPlace(cluster_client)
+        found.is_kudu = request.node.get_closest_marker("interop") is not None
+        yield found
         if cluster_client.table_exists(found.name):
             cluster_client.delete_table(found.name)

@@ -246,9 +246,15 @@ def in_a_batch(users, record):
 
 
 def in_a_session(users, record, *, is_sessions_own=False):
-    with users.new_session() if isinstance(users, Tablet) else users.client.new_session(atomic=True) as session:
+    with users.new_session() as session:
         session.apply(users.new_upsert({"id": 1}))
         session.apply((session if is_sessions_own and isinstance(users, Tablet) else users).new_upsert(record))
+
+
+def in_an_atomic_session(users, record):
+    with users.new_session() if isinstance(users, Tablet) else users.client.new_session(atomic=True) as session:
+        session.apply(users.new_upsert({"id": 1}))
+        session.apply(users.new_upsert(record))
 
 
 def after_a_read(users, record):
@@ -265,6 +271,7 @@ WRITES = {
     "batch": in_a_batch,
     "session": in_a_session,
     "session's own": lambda users, record: in_a_session(users, record, is_sessions_own=True),
+    "atomic session": in_an_atomic_session,
     "update": after_a_read,
 }
 
@@ -279,6 +286,8 @@ def require_recorded(users):
 
 @pytest.mark.parametrize("write", WRITES.values(), ids=WRITES)
 def test_the_first_write_of_an_object_records_its_members(place, write):
+    if place.is_kudu and write in (in_a_batch, in_an_atomic_session):
+        pytest.skip("Kudu has no atomic batches")
     first = place.open(create=PLAIN)
     assert first.get(1) is None
     write(users := place.open(), User(1, Role.GUEST))
@@ -325,6 +334,8 @@ def test_a_write_of_asyncio_records_the_members_in_its_turn(place, cluster_clien
             async with aio.connect(cluster_client.master_addrs) as client:
                 await write(await client.table(place.name))
 
+    if place.is_kudu and way == "batch":
+        pytest.skip("Kudu has no atomic batches")
     place.open(create=PLAIN)
     asyncio.run(main())
     require_recorded(place.open())
@@ -370,7 +381,7 @@ def test_a_member_outside_an_object_is_checked_against_the_record(place, kind):
                 lambda: in_a_session(users, {"id": 1, "role": member}),
                 lambda: users.get_range((1, member)), lambda: users["role"] == member, lambda: users["role"] < member,
                 lambda: users["role"].in_list([member]), lambda: users.update_where(users["id"] == 1, {"last": member}),
-                lambda: users.update({"id": 1, "role": 2, "last": 2}, expect={"last": member}))
+                lambda: users.new_update({"id": 1, "role": 2, "last": 2}, expect={"last": member}))
 
     def in_a_session(users, record):
         with users.new_session() as session:

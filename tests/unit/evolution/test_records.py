@@ -34,9 +34,9 @@ def test_a_column_of_naive_times_takes_them_as_it_returns_them(place):
     assert readings.scan(readings["at"].between(NOON, NOON.isoformat())).to_objects(cls) == [found]
     assert len(readings.get_range(NOON, NOON + HOUR)) == 1 and not readings.get_range(after=NOON)
     found.seen += HOUR
-    readings.update(found, expect={"seen": NOON})
+    readings.update(found, expect=place.expect(seen=NOON))
     assert readings.update_where(readings["seen"] == NOON + HOUR, {"seen": NOON - HOUR}) == 1
-    readings.update({"at": NOON, "seen": NOON}, expect={"seen": NOON - HOUR})
+    readings.update({"at": NOON, "seen": NOON}, expect=place.expect(seen=NOON - HOUR))
     assert readings.get(NOON)["seen"] == NOON.replace(tzinfo=datetime.UTC)
     readings.delete(NOON)
 
@@ -61,7 +61,7 @@ def test_a_column_needs_zones_again_once_a_class_has_other_times_in_it(place):
 def test_a_dict_may_use_the_present_name_of_a_renamed_field(place):
     place.start(old := dataclasses.make_dataclass("Job", [("id", int), ("tries", int)])).insert(old(1, 0))
     jobs = place.start(dataclasses.make_dataclass("Job", [("id", int), ("runs", Annotated[int, FormerName("tries")])]))
-    jobs.update({"id": 1, "runs": 1}, expect={"runs": 0})
+    jobs.update({"id": 1, "runs": 1}, expect=place.expect(runs=0))
     jobs.insert_many([{"id": 2, "runs": 2}, {"id": 3, "runs": 3}])
     assert jobs.update_where(jobs["runs"] == 3, {"runs": 4}) == 1
     assert sorted(jobs.to_rows()) == [(1, 1), (2, 2), (3, 4)]
