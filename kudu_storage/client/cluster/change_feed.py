@@ -119,13 +119,13 @@ class ChangeFeed:
         if self._schema is None or (found := await self._fetch()).table.schema != self._schema:
             version = await self._settled_version()     # first, so that any later alteration has another (F2)
             found = await self._fetch()
+            await self._require_no_lost_tablet(_layout_of(found))     # A restored catalog may name deleted tablets.
             await hear_from_leaders(self.cluster, self._table, ScanSpec(Schema(()), timeout_s=self._timeout_s),
                                     found.tablets)
             await self._read_clocks()
             self._schema, self._schema_version = found.table.schema, version
             self._schema_time = self.cluster.latest_timestamp + 1
-        return Layout(found.table.name, found.partition_schema, {
-            tablet.id: tablet.partition.range_bounds for tablet in found.tablets})
+        return _layout_of(found)
 
     async def _fetch(self) -> TabletMap:
         now = asyncio.get_running_loop().time()
@@ -251,3 +251,8 @@ class ChangeFeed:
     async def _is_outdated(self, round_: Round) -> bool:
         """Return whether the table was altered, or has lost one of the round's tablets."""
         return await self._was_altered() or not round_.layout.tablets.keys() <= (await self._look_up()).tablets.keys()
+
+
+def _layout_of(found: TabletMap) -> Layout:
+    return Layout(found.table.name, found.partition_schema,
+                  {tablet.id: tablet.partition.range_bounds for tablet in found.tablets})
