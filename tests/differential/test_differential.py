@@ -1,7 +1,6 @@
 """A few seeds of the comparison with real Kudu, and tests of the comparison itself."""
 from __future__ import annotations
 
-import math
 import re
 from collections.abc import Iterator
 from pathlib import Path
@@ -12,7 +11,7 @@ from support.real_kudu import oracle
 
 from differential.comparison import Comparison, comparing
 from differential.known import KNOWN
-from differential.side import Request
+from differential.side import Request, Side
 
 HERE = Path(__file__).parent
 
@@ -33,17 +32,24 @@ def test_seeds_have_the_same_outcomes_as_with_kudu(comparison: Comparison) -> No
 
 
 @pytest.mark.interop
-def test_a_difference_is_found_and_shortened(comparison: Comparison) -> None:
+def test_a_difference_is_found_and_shortened(comparison: Comparison, monkeypatch: pytest.MonkeyPatch) -> None:
+    def perform(side: Side, request: Request) -> object:
+        """Plants the difference: our cluster's scans miss one row."""
+        outcome, is_ours = faithful(side, request), side.cluster is comparison._clusters[1]
+        return [] if is_ours and outcome == ["(2, 1.0)"] else outcome
+
     def write(*rows: dict) -> Request:
         return Request("write", {"table": "t", "operations": [("upsert", row) for row in rows]})
 
     columns = [{"name": "k", "type_": "int8", "nullable": False}, {"name": "v", "type_": "double"}]
     opening = [Request("create", {"name": "a", "columns": columns, "key_count": 1}),
                Request("open", {"name": "a", "label": "t"})]
-    nan, scan = {"k": 2, "v": math.nan}, Request("scan", {"table": "t", "predicates": [("v", "eq", 1.0)]})
-    difference = comparison.replay([*opening, write({"k": 0}), Request("contents", {}), write({"k": 1}, nan), scan])
-    assert (difference.real, difference.ours) == (["(2, nan)"], [])
-    assert comparison.shrink(difference, budget_s=600).requests == [*opening, write(nan), scan]
+    faithful = Side.perform
+    monkeypatch.setattr(Side, "perform", perform)
+    match, scan = {"k": 2, "v": 1.0}, Request("scan", {"table": "t", "predicates": [("v", "eq", 1.0)]})
+    difference = comparison.replay([*opening, write({"k": 0}), Request("contents", {}), write({"k": 1}, match), scan])
+    assert (difference.real, difference.ours) == (["(2, 1.0)"], [])
+    assert comparison.shrink(difference, budget_s=600).requests == [*opening, write(match), scan]
 
 
 def test_every_difference_that_is_excused_or_avoided_is_documented() -> None:

@@ -21,7 +21,7 @@ from kudu_servers.tserver.server import TabletServer
 TYPES = {"bool": bool, "string": str, "double": float, "int32": int, "uint32": int, "int64": int, "uint64": int}
 # The manual gives our defaults for these.
 OTHER_DEFAULTS = {"rpc_bind_addresses", "webserver_port", "rpc_tls_ciphers", "webserver_tls_ciphers",
-                  "ipki_server_key_size", "log_cache_size_limit_mb", "trusted_subnets"}
+                  "ipki_server_key_size", "log_cache_size_limit_mb", "trusted_subnets", "log_force_fsync_all"}
 OWN_FLAGS = {"authz_policy_file", "encryption_key_cmd", "encryption_key_file", "ipki_private_key_password_cmd",
              "log_archive_dir", "log_archive_timeout_sec", "machine_name", "scanner_max_count", "scanner_max_threads",
              "scanner_memory_limit_mb", "scanner_time_budget_ms", "scrub_bytes_per_sec", "scrub_interval_sec",

@@ -50,7 +50,10 @@ def test_a_rebuild_follows_the_operations_through_rewritten_logs(kudu: oracle.Ku
         life.live.rename(directory / "fs")
         with running(kudu, directory) as server:
             assert server.bootstrap(superblock.name).complete
-            asyncio.run(upsert(server.server.address, superblock.name, life.plan_writes()["rows"]))
+            rows = [{"id": life.random.randrange(60), "text": life.random.randbytes(4).hex()} for _ in range(4)]
+            asyncio.run(upsert(server.server.address, superblock.name, rows))
+        for row in rows:
+            life.life.rows.setdefault(row["id"], dict(life.life.added)).update(row)
         (directory / "fs").rename(life.live)
         life.serve(1)
 

@@ -12,7 +12,7 @@ import random
 import shutil
 import time
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -58,13 +58,13 @@ class EventfulLife(abc.ABC):
     @abc.abstractmethod
     def content_in(self, path: Path) -> Any: ...
 
-    def live_through(self, count: int) -> None:
+    def live_through(self, count: int, more: Sequence[Callable[[], None]] = ()) -> None:
         events = [self.serve, self.look_into_backup, self.drill, self.choose, self.move, self.forget_option,
-                  self.store_backup, self.expire]
+                  self.store_backup, self.expire, *more]
         self.serve()
         backup_directory(self.live, self.new_backup(), key=self.key)
         self.store_backup()
-        for event in self.random.sample(self.random.choices(events, k=count), count):
+        for event in self.random.sample([*more, *self.random.choices(events, k=count)], count + len(more)):
             self.events.append(event.__name__)
             event()
             self.check(State(None, self.content(), self.backups, self.branch))
