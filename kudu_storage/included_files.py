@@ -26,7 +26,7 @@ INCLUDED_FILES: Final = {
         "arrow arrow_fields arrow_numbers best_rows block equal_rows filter generated kudu_buffer kudu_columnar "
         "kudu_rowwise kudu_text merge picked_rows predicates row_checksum row_hash text",
     "kudu_storage._native.deltas": "apply change_list changed_rows drained_cells memstore row_history scan",
-    "kudu_storage._native.encoding": "codec fields lz4 numbers reals",
+    "kudu_storage._native.encoding": "codec fields numbers reals",
     "kudu_storage._native.memrowset": "earlier_keys memrowset row_scan",
     "kudu_storage._native.messages": "consensus_fields consensus_ops",
     "kudu_storage._native.rewrites": "base_rows column_fold memrowset_flush rowset_merge rowset_sink",

@@ -11,14 +11,13 @@ lazy from google.protobuf.internal import api_implementation
 
 lazy from kudu_storage._native.base import crc32c
 lazy from kudu_storage._native.base.build_info import build_info
-lazy from kudu_storage._native.encoding import lz4
 lazy from kudu_storage.common.version import __version__
 
 # The CPU features that determine the choice of engines.
 _CPU_FEATURES = ("sse4_2", "pclmulqdq", "vpclmulqdq", "avx2", "avx512f", "crc32", "pmull")
-_NEEDED = ("click", "cramjam", "lz4", "protobuf")
+_NEEDED = ("click", "cramjam", "cryptography", "lz4", "protobuf")
 _OPTIONAL = ("numpy", "pandas", "polars", "pyarrow",
-             "cryptography", "pyjwt",                                   # the extra `security`
+             "pyjwt",                                                   # the extra `security`
              "jinja2", "prometheus-client", "starlette", "uvicorn",     # `pages`
              "gssapi")                                                  # `kerberos`
 
@@ -46,7 +45,6 @@ def collect() -> dict[str, Any]:
         "cpu": _cpu(),
         "byte_order": sys.byteorder,
         "crc32c_engine": crc32c.engine(),
-        "lz4_engine": lz4.engine(),
         "protobuf_engine": api_implementation.Type(),
         "packages": {name: _version(name) for name in _NEEDED},
         "optional_packages": {name: _version(name) for name in _OPTIONAL},

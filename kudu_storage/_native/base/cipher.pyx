@@ -20,10 +20,8 @@ cdef enum Mode:
 MAGIC = b"kuduenc"
 HEADER_BYTES = ENCRYPTION_HEADER_BYTES
 
-ctypedef const void* (*fetch_fn)(void* library, const char* name, const char* properties) noexcept nogil
-ctypedef const void* (*algorithm_fn)() noexcept nogil
-
 cdef struct Library:
+    const void* (*fetch)(void* library, const char* name, const char* properties) noexcept nogil
     void* (*new_context)() noexcept nogil
     void (*free_context)(void* context) noexcept nogil
     void (*set_flags)(void* context, int flags) noexcept nogil
@@ -41,70 +39,48 @@ cdef bint _is_loaded = False
 
 # -- finding OpenSSL ---------------------------------------------------------------------------------------------------
 cdef int _load() except -1:
-    """Prefer the libcrypto that Python is linked with. A Python that has it built in may hide its symbols."""
+    """Use the libcrypto that Python is linked with, or the system's if Python has its own built in."""
     global _openssl, _is_loaded
     cdef Library found
-    cdef void* handle
+    cdef int mode, number
     if _is_loaded:
         return 0
-    try:
-        from _hashlib import __file__ as own
-    except ImportError:
-        own = ""                    # the executable
-    missing = None
-    for name in (os.fsencode(own), b"libcrypto.so.4", b"libcrypto.so.3", b"libcrypto.so.1.1"):
-        handle = dlopen(name, RTLD_NOW | RTLD_LOCAL)
-        if _bind_functions(handle, &found):
-            missing = _fetch_algorithms(handle, &found)
-            if missing is None:
-                if not _is_loaded:
-                    _openssl, _is_loaded = found, True
-                return 0
-    if missing is not None:
-        raise Unsupported(f"encryption at rest needs the algorithm {missing}, which OpenSSL does not offer as it is "
-                          "configured", advice="activate the default or the FIPS provider in OpenSSL's configuration, "
-                          f"{os.environ.get('OPENSSL_CONF') or 'openssl.cnf'}; `openssl list -providers` shows the "
-                          "active ones")
-    raise Unsupported("encryption at rest needs OpenSSL's libcrypto, which was found neither in this Python nor on "
-                      "the system", advice="install the system's OpenSSL package")
-
-
-cdef bint _bind(void* handle, const char* name, void* function) noexcept:
-    cdef void* address = dlsym(handle, name)
-    memcpy(function, &address, sizeof(address))
-    return address != NULL
-
-
-cdef bint _bind_functions(void* handle, Library* library) noexcept:
-    return (handle != NULL and _bind(handle, b"EVP_CIPHER_CTX_new", &library.new_context)
-            and _bind(handle, b"EVP_CIPHER_CTX_free", &library.free_context)
-            and _bind(handle, b"EVP_CIPHER_CTX_set_flags", &library.set_flags)
-            and _bind(handle, b"EVP_CIPHER_CTX_set_padding", &library.set_padding)
-            and _bind(handle, b"EVP_CipherInit_ex", &library.start)
-            and _bind(handle, b"EVP_CipherUpdate", &library.update)
-            and _bind(handle, b"ERR_clear_error", &library.clear_errors))
-
-
-cdef str _fetch_algorithms(void* handle, Library* library):
-    """Return the name of an algorithm that the library does not offer, or None."""
-    cdef fetch_fn fetch
-    cdef algorithm_fn legacy
-    cdef const void* algorithm
-    cdef int mode, number
-    for mode, mode_name in enumerate(("ctr", "ecb", "wrap")):
+    from importlib.util import find_spec
+    binding = find_spec("_hashlib")
+    path = os.fsencode(binding.origin if binding.has_location else "libcrypto.so.3")
+    cdef void* handle = dlopen(path, RTLD_NOW | RTLD_LOCAL)
+    _bind(handle, b"EVP_CIPHER_fetch", &found.fetch)
+    _bind(handle, b"EVP_CIPHER_CTX_new", &found.new_context)
+    _bind(handle, b"EVP_CIPHER_CTX_free", &found.free_context)
+    _bind(handle, b"EVP_CIPHER_CTX_set_flags", &found.set_flags)
+    _bind(handle, b"EVP_CIPHER_CTX_set_padding", &found.set_padding)
+    _bind(handle, b"EVP_CipherInit_ex", &found.start)
+    _bind(handle, b"EVP_CipherUpdate", &found.update)
+    _bind(handle, b"ERR_clear_error", &found.clear_errors)
+    for mode, mode_name in enumerate(("CTR", "ECB", "WRAP")):
         for number, bits in enumerate((128, 192, 256)):
-            # OpenSSL 3 would otherwise search its providers, under a lock, at each use.
-            if _bind(handle, b"EVP_CIPHER_fetch", &fetch):
-                name = f"aes-{bits}-{mode_name}".encode()
-                algorithm = fetch(NULL, name, NULL)
-            else:
-                name = f"EVP_aes_{bits}_{mode_name}".encode()
-                algorithm = legacy() if _bind(handle, name, &legacy) else NULL
-            if algorithm == NULL:
-                library.clear_errors()
-                return f"AES-{bits}-{mode_name.upper()}"
-            library.algorithms[mode][number] = algorithm
-    return None
+            # OpenSSL would otherwise search its providers, under a lock, at each use.
+            name = f"AES-{bits}-{mode_name}"
+            found.algorithms[mode][number] = found.fetch(NULL, name.encode(), NULL)
+            if found.algorithms[mode][number] == NULL:
+                found.clear_errors()
+                raise Unsupported(
+                    f"encryption at rest needs the algorithm {name}, which OpenSSL does not offer as it is configured",
+                    advice="activate the default or the FIPS provider in OpenSSL's configuration, "
+                           f"{os.environ.get('OPENSSL_CONF') or 'openssl.cnf'}; `openssl list -providers` shows the "
+                           "active ones")
+    if not _is_loaded:
+        _openssl, _is_loaded = found, True
+    return 0
+
+
+cdef int _bind(void* handle, const char* name, void* function) except -1:
+    cdef void* address = dlsym(handle, name) if handle != NULL else NULL
+    if address == NULL:
+        raise Unsupported("encryption at rest needs the libcrypto of OpenSSL 3 or newer, which was not found",
+                          advice="install the system's OpenSSL package")
+    memcpy(function, &address, sizeof(address))
+    return 0
 
 
 # -- AES ---------------------------------------------------------------------------------------------------------------

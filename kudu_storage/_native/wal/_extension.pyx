@@ -54,7 +54,7 @@ from contextvars import copy_context
 
 from kudu_storage._native.base.in_place import is_on_btrfs
 from kudu_storage._native.base.step_lock import may_yield
-from kudu_storage._native.encoding import codec as _codec, lz4 as _lz4
+from kudu_storage._native.encoding import codec as _codec
 from kudu_storage.common import arguments as _arguments
 from kudu_storage.common.limits import ENTRY_BATCH_BYTES_MAX, ENTRY_BATCH_BYTES_MAX as _BATCH_BYTES_MAX
 from kudu_storage.common.opid import OpId

@@ -291,8 +291,8 @@ cdef class LogWriter:
         self.core.end_term, self.core.end_index = last_term, next_index - 1
         self.core.last_timestamp = last_timestamp
         cache_init(&self.core.cache, cache_bytes_max, True)
-        # Snappy and zlib (and LZ4 without its C entry points) need the GIL, which the pool's threads must not wait for.
-        self.compresses_here = codec > 1 and not (codec == 3 and _lz4.engine() == "lz4 wheel, native")
+        # Snappy and zlib need the GIL, which the pool's threads must not wait for.
+        self.compresses_here = codec > 1 and codec != 3
 
     def __dealloc__(self):
         if self.core == NULL:

@@ -15,7 +15,6 @@ from support.files.containers import CMETA, REPLAY, one_file
 
 from kudu_storage import __version__
 from kudu_storage._native.base import crc32c
-from kudu_storage._native.encoding import lz4
 from kudu_storage.cli.main import COMMANDS
 
 HEAVY = ("google", "pyarrow", "pandas", "polars", "numpy", "asyncio", "ssl", "lz4", "cramjam", "crcmod",
@@ -108,13 +107,12 @@ def test_info_as_json_names_version_build_engines_and_packages() -> None:
     found = json.loads(run("info", "--format", "json").stdout)
     assert found["version"] == __version__
     assert found["crc32c_engine"] == crc32c.engine() and found["crc32c_engine"] in crc32c.engines()
-    assert found["lz4_engine"] == lz4.engine()
     assert found["build"]["compiler"].split()[0] in ("gcc", "clang", "unknown")
     assert found["build"]["cython"].count(".") == 2 and isinstance(found["build"]["debug"], bool)
     assert found["python"].endswith(".".join(map(str, sys.version_info[:3])))
     assert found["packages"]["protobuf"] == metadata.version("protobuf")
     assert set(found["optional_packages"]) >= {"pyarrow", "pandas", "polars"}
-    assert set(found["optional_packages"]) >= {"cryptography", "pyjwt", "starlette", "gssapi"}
+    assert set(found["optional_packages"]) >= {"pyjwt", "starlette", "gssapi"}
 
 
 @pytest.mark.slow

@@ -58,6 +58,4 @@ def test_an_openssl_that_offers_no_aes_is_not_called_missing(tmp_path):
     program = "from kudu_storage._native.base.cipher import ServerKey; ServerKey(bytes(32)).new_file()"
     done = subprocess.run([sys.executable, "-c", program], env={**os.environ, "OPENSSL_CONF": str(config)},
                           capture_output=True, text=True, check=False)
-    if not done.returncode:
-        pytest.skip("OpenSSL 1.1 has no providers")
     assert "needs the algorithm AES-128-CTR" in done.stderr and str(config) in done.stderr

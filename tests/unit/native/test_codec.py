@@ -1,7 +1,6 @@
 from __future__ import annotations
 
 import random
-from collections.abc import Iterator
 from contextlib import suppress
 
 import pytest
@@ -9,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from support.wal import wal_format as spec
 
-from kudu_storage._native.encoding import codec, lz4
+from kudu_storage._native.encoding import codec
 from kudu_storage.common.limits import ENTRY_BATCH_BYTES_MAX
 from kudu_storage.errors import BadFormat, LimitExceeded, Unsupported
 
@@ -17,41 +16,28 @@ CODECS = [1, 2, 3, 4]
 TEXT = b"the same words again and again, the same words again and again, and then 12345 others" * 40
 
 
-@pytest.fixture(params=["native", "package"])
-def lz4_engine(request: pytest.FixtureRequest) -> Iterator[str]:
-    native = lz4.use_native(request.param == "native")
-    if request.param == "native" and not native:
-        pytest.skip("this lz4 wheel does not export its C functions")
-    yield request.param
-    lz4.use_native(True)
-
-
-def test_engine_names_what_is_used(lz4_engine: str) -> None:
-    assert lz4.engine() == {"native": "lz4 wheel, native", "package": "lz4 package"}[lz4_engine]
-
-
 @pytest.mark.parametrize("number", CODECS)
-def test_each_codec_round_trips(number: int, lz4_engine: str) -> None:
+def test_each_codec_round_trips(number: int) -> None:
     for data in (TEXT, b"x", random.Random(1).randbytes(5000), bytes(100_000)):
         assert codec.decompress(codec.compress(data, number), number, len(data)) == data
 
 
 @pytest.mark.parametrize("number", CODECS)
-def test_reads_what_the_specification_writes_and_the_other_way_round(number: int, lz4_engine: str) -> None:
+def test_reads_what_the_specification_writes_and_the_other_way_round(number: int) -> None:
     assert codec.decompress(spec.compress(TEXT, spec.Codec(number)), number, len(TEXT)) == TEXT
     assert spec.decompress(codec.compress(TEXT, number), len(TEXT), spec.Codec(number)) == TEXT
 
 
 @pytest.mark.parametrize("number", CODECS)
 @pytest.mark.parametrize("wrong", [-1, 1])
-def test_any_other_size_than_the_true_one_is_refused(number: int, wrong: int, lz4_engine: str) -> None:
+def test_any_other_size_than_the_true_one_is_refused(number: int, wrong: int) -> None:
     stored = codec.compress(TEXT, number)
     with pytest.raises((BadFormat, LimitExceeded)):
         codec.decompress(stored, number, len(TEXT) + wrong)
 
 
 @pytest.mark.parametrize("number", [2, 3, 4])
-def test_cut_input_is_refused_at_every_length(number: int, lz4_engine: str) -> None:
+def test_cut_input_is_refused_at_every_length(number: int) -> None:
     stored = codec.compress(TEXT[:700], number)
     for length in range(len(stored)):
         with pytest.raises((BadFormat, LimitExceeded)):

@@ -11,7 +11,6 @@ from support.wal import wal_format as spec
 from support.wal.segments import CODEC_DIRECTORIES, golden, memory_file, scan, scan_fd, shortened
 
 from kudu_storage._native.base.crc32c import crc32c
-from kudu_storage._native.encoding import lz4
 from kudu_storage._native.wal.segment import SegmentScanner, find_entry_header, read_batch_at
 from kudu_storage.common.limits import ENTRY_BATCH_BYTES_MAX
 from kudu_storage.errors import (
@@ -71,16 +70,6 @@ def test_batches_equal_the_specification_whatever_the_chunk_size(codec: str, kin
     batches, scanner = scan(data, target_bytes=target_bytes)
     assert batches == [b.data for b in expected]
     assert (scanner.outcome, scanner.offset, scanner.error_kind) == ("end", outcome.offset, None)
-
-
-def test_lz4_through_the_package_gives_the_same_batches() -> None:
-    data = golden("lz4-closed").read_bytes()
-    native, _ = scan(data)
-    lz4.use_native(False)
-    try:
-        assert scan(data)[0] == native
-    finally:
-        lz4.use_native(True)
 
 
 def test_refs_name_offsets_and_sizes_of_each_batch() -> None:
