@@ -21,12 +21,11 @@ from kudu_servers.master.rules.entries import is_soft_deleted
 from kudu_servers.master.rules.privileges import Need, needs_of, needs_to_create, resource_of
 from kudu_servers.master.rules.refusals import MasterRefusal, not_authorized
 from kudu_servers.master.state.tservers import TServer, TServers
-from kudu_servers.security.keyring import INSTALL
 from kudu_storage.admin.internal_tables import is_internal
 from kudu_storage.admin.privileges.policy import Action, Policy, Privileges, Resource
 from kudu_storage.admin.privileges.policy_file import read_policy
 from kudu_storage.background.blocking import in_thread
-from kudu_storage.errors import InvalidArgument, Unsupported
+from kudu_storage.errors import InvalidArgument
 from kudu_storage.protos import pb
 
 FLAG: Final = "authz_policy_file"
@@ -50,8 +49,6 @@ class Authorizer:
             return
         if "*" in base.flags.items_of("superuser_acl"):
             raise InvalidArgument(f"--{FLAG} would have no effect, because --superuser_acl=* exempts every user")
-        if not base.keyring.can_make_keys:
-            raise Unsupported(f"--{FLAG} needs the package cryptography", advice=INSTALL)
         self._watch = await base.reloader.watch(FLAG, [base.flags[FLAG]], self._read, lambda _: self._reloaded.notify())
         await in_thread(base.keyring.make_keys)
 

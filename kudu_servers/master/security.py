@@ -23,10 +23,10 @@ from kudu_servers.master.rules.flags import AUTHZ_TOKENS
 from kudu_servers.master.rules.refusals import MasterRefusal
 from kudu_servers.master.state.sys_catalog import Change, Entry, SysCatalog, entry_class
 from kudu_servers.security.ca_wire import cluster_ca_of, put_cluster_ca
-from kudu_servers.security.keyring import INSTALL, NO_KEYS_WANTED, Keyring
+from kudu_servers.security.keyring import NO_KEYS_WANTED, Keyring
 from kudu_servers.security.secrets import password_from
 from kudu_storage.background.blocking import in_thread
-from kudu_storage.errors import AuthenticationRefused, BadFormat, Unsupported
+from kudu_storage.errors import AuthenticationRefused, BadFormat
 from kudu_storage.protos import pb
 from kudu_storage.rpc.core.codes import RpcCode
 from kudu_storage.rpc.services import CallRefused, Peer, Request
@@ -61,8 +61,6 @@ class ClusterKeys:
         self._ca_password, self._key_password = (password_from(name, flags[name]) for name in _PASSWORD_FLAGS)
         for name in (*_PASSWORD_FLAGS, *_TOKEN_FLAGS):
             if flags[name] != flags.known[name].default:
-                if not self._keyring.can_make_keys:
-                    raise Unsupported(f"--{name} needs the package cryptography", advice=INSTALL)
                 self._keyring.make_keys()
 
     # -- in the catalog ------------------------------------------------------------------------------------------------
@@ -168,8 +166,8 @@ class ClusterKeys:
         return None if number is None else self._keys[number]
 
     async def _until_ready(self, wait_s: float) -> None:
-        """Wait a limited time for a token signing key, if this master can generate keys and has none yet."""
-        if self._keyring.can_make_keys and self._signer() is None:
+        """Wait a limited time for a token signing key, if this master has none yet."""
+        if self._signer() is None:
             self._is_asked = True
             self._changed.notify()
             await self._changed.until(self._signer, wait_s)

@@ -85,7 +85,7 @@ class MasterService:
             "RemoveMaster": self._remove_master, "RefreshAuthzCache": lambda *_: self._authorizer.refresh()}
         methods = {name: self._handler(name, fill) for name, fill in fills.items()}
         methods["Ping"] = lambda _: b""
-        features = features_of(self._base.flags, has_keys=self._base.keyring.can_make_keys)
+        features = features_of(self._base.flags)
         self._base.serve(Service(SERVICE, methods, features), Callers.USERS | Callers.SERVERS, **_CALLERS)
 
     def _handler(self, name: str, fill: _Fill) -> Handler:

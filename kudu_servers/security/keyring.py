@@ -33,7 +33,6 @@ lazy from kudu_servers.security.tokens import TokenVerifier
 lazy from kudu_servers.security.web_tokens import JwtVerifier
 
 NO_KEYS_WANTED: Final = (1 << 63) - 1       # as a heartbeat's latest_tsk_seq_num
-INSTALL: Final = "pip install 'kudu-storage[security]'"
 _CERTIFICATE_ADVICE: Final = ("a valid certificate of the cluster's CA, with tls=kudu_storage.Tls(...) or a command's "
                               "--tls_certificate, --tls_key, --tls_ca and --tls_members; a server needs "
                               "--rpc_member_names")
@@ -55,18 +54,16 @@ class Keyring:
 
     def __init__(self, options: SecurityOptions) -> None:
         self.options, self.is_mutual = options, bool(options.rpc_member_names)
-        self.can_make_keys = importlib.util.find_spec("cryptography") is not None
-        if options.demands and not self.can_make_keys:
-            raise Unsupported(f"--{options.demands[0]} needs the package cryptography", advice=INSTALL)
         if options.enable_jwt_token_auth and importlib.util.find_spec("jwt") is None:
-            raise Unsupported("--enable_jwt_token_auth needs the package PyJWT", advice=INSTALL)
+            raise Unsupported("--enable_jwt_token_auth needs the package PyJWT",
+                              advice="pip install 'kudu-storage[security]'")
         self._speaks_tls = options.rpc_encryption != "disabled"
         self.terms = ServerTerms(
             require_authentication=options.rpc_authentication == "required",
             require_encryption=options.rpc_encryption == "required" or self.is_mutual,
             encrypt_loopback=options.rpc_encrypt_loopback_connections or self.is_mutual,
             certificate_advice=_CERTIFICATE_ADVICE if self.is_mutual else None,
-            make_tls=self.make_keys if self.can_make_keys and self._speaks_tls else None)
+            make_tls=self.make_keys if self._speaks_tls else None)
         self.identity = Identity(MEMBER, "certificate") if self.is_mutual else Identity(this_user(), "plain")
         self.tokens: TokenVerifier | None = None
         self.certificate: OwnCertificate | None = None
@@ -86,13 +83,8 @@ class Keyring:
             self._log_in()
         if options.enable_jwt_token_auth and self.terms.check_jwt is None:
             self.use_jwks(self.load_jwks())
-        if not options.demands and (may_wait or self.is_mutual or not self._speaks_tls):
-            return
-        if self.can_make_keys:
+        if options.demands or (self._speaks_tls and not may_wait and not self.is_mutual):
             self.make_keys()
-        else:
-            _log.warning("connections to this server are not encrypted, because the Python package cryptography is not "
-                         "installed; try: %s", INSTALL)
 
     def _log_in(self) -> None:
         options = self.options
@@ -162,7 +154,7 @@ class Keyring:
     # -- credentials from the masters ----------------------------------------------------------------------------------
     @property
     def uses_cluster_ca(self) -> bool:
-        return self.can_make_keys and self._speaks_tls and not self.options.rpc_certificate_file
+        return self._speaks_tls and not self.options.rpc_certificate_file
 
     @property
     def request(self) -> bytes:

@@ -123,6 +123,7 @@ def test_any_text_is_certificates_or_refused(text: str | bytes, in_lines: bool) 
         Credentials(trusted_certificates=[text])
 
 
+@pytest.mark.filterwarnings("ignore:Parsed a serial number")
 def test_corrupt_certificates_are_hashed_or_refused(authorities: tuple[Authority, Authority]) -> None:
     good = authorities[0].der
     assert end_point_binding(good) == hashlib.sha256(good).digest()

@@ -164,8 +164,8 @@ def limits_of(flags: Flags) -> Limits:
     return Limits(**{field.name: flags[field.name] for field in fields(Limits)})
 
 
-def features_of(flags: Flags, *, has_keys: bool) -> list[int]:
-    return [_RANGE_BOUNDS, _ADD_DROP_RANGES, _REPLICA_MANAGEMENT, *([AUTHZ_TOKENS] if has_keys else []),
+def features_of(flags: Flags) -> list[int]:
+    return [_RANGE_BOUNDS, _ADD_DROP_RANGES, _REPLICA_MANAGEMENT, AUTHZ_TOKENS,
             *(number for number, (name, _) in _FEATURE_FLAGS.items() if flags[name])]
 
 

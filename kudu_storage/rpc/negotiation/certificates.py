@@ -3,28 +3,15 @@ import binascii
 import hashlib
 import re
 from collections.abc import Iterator, Sequence
-from datetime import datetime
+from contextlib import contextmanager
 from typing import Final, NamedTuple
+
+lazy from cryptography import x509
+lazy from cryptography.exceptions import UnsupportedAlgorithm
 
 from kudu_storage.errors import BadFrame, InvalidArgument
 
 _PEM: Final = re.compile(rb"-----BEGIN (?:X509 )?CERTIFICATE-----(.*?)-----END ", re.DOTALL)
-_SEQUENCE: Final = 0x30
-_OBJECT_ID: Final = 0x06
-_INTEGER, _VERSION, _UTC_TIME, _GENERALIZED_TIME = 0x02, 0xA0, 0x17, 0x18
-_EXTENSIONS, _DNS_NAME, _URI = 0xA3, 0x82, 0x86
-_COMMON_NAME: Final = bytes.fromhex("550403")        # 2.5.4.3
-_ALTERNATIVE_NAMES: Final = bytes.fromhex("551d11")  # 2.5.29.17
-_RSA: Final = bytes.fromhex("2a864886f70d0101")      # 1.2.840.113549.1.1
-_ECDSA: Final = bytes.fromhex("2a8648ce3d04")        # 1.2.840.10045.4
-# The hash of a certificate's signature, by its algorithm. For MD5 and SHA-1 RFC 5929 wants SHA-256.
-_HASHES: Final = {
-    _RSA + b"\x04": "sha256", _RSA + b"\x05": "sha256",
-    _RSA + b"\x0b": "sha256", _RSA + b"\x0c": "sha384", _RSA + b"\x0d": "sha512", _RSA + b"\x0e": "sha224",
-    _ECDSA + b"\x01": "sha256",
-    _ECDSA + b"\x03\x01": "sha224", _ECDSA + b"\x03\x02": "sha256",
-    _ECDSA + b"\x03\x03": "sha384", _ECDSA + b"\x03\x04": "sha512",
-}
 
 
 class Validity(NamedTuple):
@@ -53,29 +40,18 @@ def certificates_of(pem: str | bytes) -> tuple[bytes, ...]:
 
 def end_point_binding(certificate: bytes) -> bytes:
     """Return the channel binding by which Kerberos authenticates a certificate (tls-server-end-point, RFC 5929)."""
-    start, end = _element(certificate, 0, len(certificate), _SEQUENCE)
-    _, tbs_end = _element(certificate, start, end, _SEQUENCE)
-    algorithm, algorithm_end = _element(certificate, tbs_end, end, _SEQUENCE)
-    first, last = _element(certificate, algorithm, algorithm_end, _OBJECT_ID)
-    name = _HASHES.get(certificate[first:last])
-    if name is None:
-        raise BadFrame("cannot compute TLS channel bindings: the certificate's signature algorithm "
-                       f"{certificate[first:last].hex()} is not supported")
-    return hashlib.new(name, certificate).digest()
+    with _parsed(certificate) as parsed:
+        algorithm = parsed.signature_hash_algorithm
+    if algorithm is None:
+        raise BadFrame("cannot compute TLS channel bindings: the certificate's signature algorithm has no hash")
+    return hashlib.new("sha256" if algorithm.name in ("md5", "sha1") else algorithm.name, certificate).digest()
 
 
 def validity_of(certificate: bytes) -> Validity:
-    """Read the leading fields of a DER certificate (RFC 5280, section 4.1). Raises BadFrame."""
-    at, end = _element(certificate, *_element(certificate, 0, len(certificate), _SEQUENCE), _SEQUENCE)
-    fields = []
-    for tag in (_VERSION, _INTEGER, *[_SEQUENCE] * 4):
-        if tag != _VERSION or certificate[at:at + 1] == bytes([_VERSION]):      # version 1 has no such field
-            start, at = _element(certificate, at, end, tag)
-            fields.append(certificate[start:at])
-    issuer, period, subject = fields[-3:]
-    at, not_before = _time(period, 0)
-    _, not_after = _time(period, at)
-    return Validity(issuer, subject, not_after, not_before)
+    """Read a DER certificate. Raises BadFrame."""
+    with _parsed(certificate) as parsed:
+        return Validity(parsed.issuer.public_bytes(), parsed.subject.public_bytes(),
+                        int(parsed.not_valid_after_utc.timestamp()), int(parsed.not_valid_before_utc.timestamp()))
 
 
 def issuers_of(chain: Sequence[bytes], authorities: Sequence[bytes]) -> list[bytes]:
@@ -94,51 +70,18 @@ def issuers_of(chain: Sequence[bytes], authorities: Sequence[bytes]) -> list[byt
 def names_of(certificate: bytes) -> tuple[str, ...]:
     """Return a DER certificate's common names, and the DNS names and URIs among its alternative names. Raises BadFrame.
     """
-    names = [value for _, group in _elements(validity_of(certificate).subject) for _, attribute in _elements(group)
-             for value in _value_of(attribute, _COMMON_NAME)]
-    first, end = _element(certificate, *_element(certificate, 0, len(certificate), _SEQUENCE), _SEQUENCE)
-    for _, extensions in _elements(dict(_elements(certificate[first:end])).get(_EXTENSIONS, b"")):
-        for _, extension in _elements(extensions):
-            names += [name for value in _value_of(extension, _ALTERNATIVE_NAMES) for _, sequence in _elements(value)
-                      for tag, name in _elements(sequence) if tag in (_DNS_NAME, _URI)]
-    return tuple(dict.fromkeys(name.decode(errors="replace") for name in names))
+    with _parsed(certificate) as parsed:
+        names = [str(one.value) for one in parsed.subject.get_attributes_for_oid(x509.NameOID.COMMON_NAME)]
+        names += [name.value for one in parsed.extensions if isinstance(one.value, x509.SubjectAlternativeName)
+                  for name in one.value if isinstance(name, (x509.DNSName, x509.UniformResourceIdentifier))]
+    return tuple(dict.fromkeys(names))
 
 
-def _value_of(data: bytes, object_id: bytes) -> list[bytes]:
-    """Return the contents of the last element if the first is this object id, and otherwise nothing."""
-    elements = list(_elements(data))
-    return [elements[-1][1]] if elements[:1] == [(_OBJECT_ID, object_id)] else []
-
-
-def _elements(data: bytes) -> Iterator[tuple[int, bytes]]:
-    """Yield the tag and the contents of each DER element in `data`."""
-    at = 0
-    while at < len(data):
-        tag = data[at]
-        start, at = _element(data, at, len(data), tag)
-        yield tag, data[start:at]
-
-
-def _time(data: bytes, at: int) -> tuple[int, int]:
-    """Return the end of the DER time at `at`, and its value as a Unix time."""
-    has_century = data[at:at + 1] == bytes([_GENERALIZED_TIME])
-    start, end = _element(data, at, len(data), _GENERALIZED_TIME if has_century else _UTC_TIME)
-    century = b"" if has_century else b"19" if data[start:start + 1] >= b"5" else b"20"
+@contextmanager
+def _parsed(certificate: bytes) -> Iterator[x509.Certificate]:
+    """The library decodes a field when it is read, so the block's errors are the certificate's too."""
     try:
-        text = (century + data[start:end]).decode("ascii")
-        return end, int(datetime.fromisoformat(f"{text[:8]}T{text[8:]}").timestamp())
-    except (ValueError, OverflowError):
-        raise BadFrame("the certificate's period of validity is malformed") from None
-
-
-def _element(data: bytes, at: int, end: int, tag: int) -> tuple[int, int]:
-    """Return the start and end of the contents of the DER element at `at`. Raises BadFrame if it is invalid."""
-    if at + 2 <= end and data[at] == tag:
-        size, at = data[at + 1], at + 2
-        if size & 0x80:
-            length_end = at + (size & 0x7F)
-            size = int.from_bytes(data[at:length_end], "big") if at < length_end <= min(end, at + 4) else end
-            at = length_end
-        if size <= end - at:
-            return at, at + size
-    raise BadFrame("the certificate is not valid DER")
+        yield x509.load_der_x509_certificate(certificate)
+    except (ValueError, TypeError, UnsupportedAlgorithm, x509.InvalidVersion, x509.DuplicateExtension,
+            x509.UnsupportedGeneralNameType) as error:
+        raise BadFrame(f"the certificate cannot be read: {error}") from None

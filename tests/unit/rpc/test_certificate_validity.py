@@ -17,9 +17,10 @@ def test_both_encodings_of_time_are_read(expires_at):
     made = dated("server", expires_at, dated("ca", 10**9))
     validity = validity_of(made.der)
     assert validity.expires_at == expires_at
-    assert made.certificate.issuer.public_bytes().endswith(validity.issuer) and b"server" in validity.subject
+    assert made.certificate.issuer.public_bytes() == validity.issuer and b"server" in validity.subject
 
 
+@pytest.mark.filterwarnings("ignore:Parsed a serial number")
 def test_a_corrupt_certificate_is_read_or_refused():
     der = dated("ca", 10**9).der
     for at in range(len(der)):

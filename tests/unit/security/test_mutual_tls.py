@@ -3,7 +3,6 @@ from __future__ import annotations
 
 import asyncio
 import dataclasses
-import importlib.util
 import json
 import logging
 import os
@@ -118,10 +117,8 @@ def test_the_settings_that_an_earlier_release_pickled_have_no_tls():
     assert settings.tls is None and settings in {dataclasses.replace(settings)}
 
 
-@pytest.mark.parametrize("has_cryptography", [True, False])
 @in_loop
-async def test_a_client_reads_and_writes_as_the_user_in_its_certificate(tmp_path, caplog, monkeypatch,
-                                                                        has_cryptography):
+async def test_a_client_reads_and_writes_as_the_user_in_its_certificate(tmp_path, caplog):
     def use(address):
         with client.connect(address, tls=tls) as connected:
             people = create_people(connected)
@@ -130,12 +127,8 @@ async def test_a_client_reads_and_writes_as_the_user_in_its_certificate(tmp_path
             token, = people.scan_token_builder().build()
             assert pickle.loads(pickle.dumps(token)).into_kudu_scanner().open().read_all_tuples() == [(1, "Ada")]
 
-    if not has_cryptography:
-        find_spec = importlib.util.find_spec
-        monkeypatch.setattr(importlib.util, "find_spec", lambda name, *rest: (
-            None if name == "cryptography" else find_spec(name, *rest)))
     tls = tls_of(tmp_path, "app")
-    async with small_cluster(tmp_path, tserver_enforce_access_control=has_cryptography) as master:
+    async with small_cluster(tmp_path, tserver_enforce_access_control=True) as master:
         await asyncio.to_thread(use, master.address)
         async with aio.connect(master.address, tls=tls) as connected:
             assert (await (await connected.table("people")).get(1))["name"] == "Ada"

@@ -29,7 +29,6 @@ from kudu_storage.errors import (
     RpcError,
     ServerNotTrusted,
     TlsRequired,
-    Unsupported,
 )
 from kudu_storage.rpc import ConnectionOptions, Credentials, EncryptionPolicy, RpcCode
 from kudu_storage.rpc.connection import ClientConnection
@@ -102,15 +101,6 @@ def test_unsecured_local_server_does_not_import_cryptography(tmp_path):
                 assert not {"cryptography", "gssapi", "jwt"} & set(sys.modules)
         asyncio.run(run())"""
     subprocess.run([sys.executable, "-c", program, tmp_path], check=True, timeout=120)
-
-
-def test_without_the_package_a_server_is_plain_or_does_not_start(monkeypatch, caplog):
-    monkeypatch.setitem(sys.modules, "cryptography", None)
-    assert visit(opened())[1].tls_version is None and "not encrypted" in caplog.text
-    for flags in ({"rpc_encryption": "required"}, {"keytab_file": "k"}, {"rpc_encrypt_loopback_connections": True},
-                  {"tserver_enforce_access_control": True}):
-        with pytest.raises(Unsupported, match=r"kudu-storage\[security\]"):
-            opened(**flags)
 
 
 @pytest.mark.parametrize("flags", [
