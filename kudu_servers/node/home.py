@@ -21,7 +21,7 @@ from kudu_storage._native.base.uninterrupted import threads_are_greenlets
 from kudu_storage.background.threads import sleep
 from kudu_storage.client.cluster.addresses import Address
 from kudu_storage.errors import InvalidArgument, TabletClosed
-from kudu_storage.process.forks import notice_fork, process_lock
+from kudu_storage.process.forks import process_lock, refuse_fork_without_hooks
 
 _RECORD_POLL_S = 0.01
 
@@ -67,7 +67,7 @@ class Home:
         if self.awaits_fork:
             raise InvalidArgument("gunicorn's master process can open a node and its tables, but not use them",
                                   advice="the first use in a worker, as in the hook post_worker_init")
-        notice_fork()
+        refuse_fork_without_hooks()
         with process_lock():
             if self._joined_pid != os.getpid():
                 self._join()

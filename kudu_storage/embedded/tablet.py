@@ -53,7 +53,7 @@ from kudu_storage.fs.node_directory import node_roots
 from kudu_storage.fs.roots import ServerRoots, server_roots
 from kudu_storage.local_replica.copy.held_files import HeldFiles
 from kudu_storage.local_replica.lifecycle.maintained import MaintainedTablet
-from kudu_storage.process.forks import PerProcess, notice_fork
+from kudu_storage.process.forks import PerProcess, refuse_fork_without_hooks
 from kudu_storage.process.process_end import is_clean_exit
 from kudu_storage.query.scannable import Scannable
 from kudu_storage.schema.alterer import SchemaAlterer, planned
@@ -177,7 +177,7 @@ class Tablet(BlockingTable[Scanner, WriteOperation], Scannable):
         """
         options = given_options(locals(), unknown)
         del options["history_seconds"]      # Here it is the setting that the table stores.
-        notice_fork()
+        refuse_fork_without_hooks()
         wait_for_cancelled_openings(path)
         check_options(options, schema := for_a_new_table(schema))
         history_seconds = None if history_seconds is None else checked_history_seconds(history_seconds)
@@ -268,7 +268,7 @@ class Tablet(BlockingTable[Scanner, WriteOperation], Scannable):
             WaitTimeout: The timeout has expired.
         """
         options = given_options(locals(), unknown)
-        notice_fork()
+        refuse_fork_without_hooks()
         wait_for_cancelled_openings(path)
         schema = wanted_schema(create)
         is_planned = evolve or isinstance(schema, ClassSchema)      # The table's columns may then have other names.

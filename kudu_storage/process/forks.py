@@ -1,30 +1,30 @@
-"""What a forked child has to forget, also if a host program such as uWSGI forks without running Python's fork hooks."""
-import _thread
+"""What a forked child has to forget. It relies on Python's fork hooks, which uWSGI must be told to run."""
 import os
 import threading
 from collections.abc import Callable
 
-_hooks: list[Callable[[], None]] = []
-_pid = os.getpid()
-_noticing = _thread.RLock()
+from kudu_storage.errors import Unsupported
+
+_user_pid = 0       # of the process whose threads, locks and connections this package has, or 0 after a fork's hooks
 
 
 def after_fork_in_child(hook: Callable[[], None]) -> None:
-    """Call `hook` in each forked child: at the fork, or else at the child's first notice_fork()."""
-    _hooks.append(hook)
+    os.register_at_fork(after_in_child=hook)
 
 
 def around_fork_in_parent(before: Callable[[], None], after: Callable[[], None]) -> None:
-    """Call both in the thread that forks, unless a host program forks without Python's hooks."""
+    """Call both in the thread that forks."""
     os.register_at_fork(before=before, after_in_parent=after)
 
 
-def notice_fork() -> None:
-    """Run the hooks if this process was forked without them."""
-    if _pid != os.getpid():
-        with _noticing:
-            if _pid != os.getpid():
-                _run_hooks()
+def refuse_fork_without_hooks() -> None:
+    """Raise Unsupported in such a child of a process that has used this package: it would share that one's sockets."""
+    global _user_pid
+    if _user_pid != (pid := os.getpid()):
+        if _user_pid:
+            raise Unsupported("this process was forked without Python's fork hooks, after its parent had used "
+                              "kudu-storage", advice="start uWSGI with --lazy-apps or --py-call-uwsgi-fork-hooks")
+        _user_pid = pid
 
 
 class PerProcess[T]:
@@ -55,11 +55,9 @@ class PerProcess[T]:
 process_lock = PerProcess(lambda: threading.RLock()).get
 
 
-def _run_hooks() -> None:
-    global _pid
-    for hook in _hooks:
-        hook()
-    _pid = os.getpid()
+def _forget_user() -> None:
+    global _user_pid
+    _user_pid = 0
 
 
-os.register_at_fork(after_in_child=_run_hooks)
+after_fork_in_child(_forget_user)

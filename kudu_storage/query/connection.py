@@ -83,7 +83,7 @@ class Database:
                 keep_forever: Callable[[object], object] = _KEEP_FOREVER) -> None:
         """Keep a forked child from freeing its parent's database: DuckDB would join threads that the child lacks.
 
-        A fork hook would miss a child of uWSGI. The defaults outlive this module's names at the end of the interpreter.
+        The defaults outlive this module's names at the end of the interpreter.
         """
         if self._pid not in (None, getpid()):
             keep_forever(self.root)

@@ -171,22 +171,21 @@ def test_closing_waits_for_a_store_that_needs_six_seconds_for_a_request(tmp_path
 
 
 FORKING_WHILE_IDLE = """
-import atexit, ctypes, os, sys
+import atexit, os, sys
 from kudu_storage import Log
 parent = os.getpid()
 atexit.register(lambda: os.getpid() == parent or print(pyarrow.fs.FileSystem.from_uri(sys.argv[1])[0].type_name))
 import pyarrow.fs
 with Log.open("log", create=True, archive=sys.argv[1]) as log:
     log.append(b"x")
-if not (os.fork() if sys.argv[2] == "hooks" else ctypes.PyDLL(None).fork()):
+if not os.fork():
     sys.exit(7)
 print(os.waitstatus_to_exitcode(os.wait()[1]))
 """
 
 
-@pytest.mark.parametrize("fork", ["hooks", "no hooks"])
-def test_no_child_shuts_down_the_sdk_whose_threads_are_its_parents(tmp_path, address, fork):
-    done = subprocess.run([sys.executable, "-c", FORKING_WHILE_IDLE, address, fork], cwd=tmp_path, text=True,
+def test_no_child_shuts_down_the_sdk_whose_threads_are_its_parents(tmp_path, address):
+    done = subprocess.run([sys.executable, "-c", FORKING_WHILE_IDLE, address], cwd=tmp_path, text=True,
                           capture_output=True, timeout=60, check=True)
     assert done.stdout == "s3\n7\n", done.stderr
 
@@ -213,12 +212,12 @@ def test_a_child_runs_its_own_c_exit_handlers_and_flushes_its_streams(tmp_path, 
 
 
 FORKING = """
-import ctypes, os, sys
+import os, sys
 from kudu_storage import Log
 log = Log.open("log", create=True, shared=True, archive=sys.argv[1], archive_timeout=0.01)
 log.append(b"x").wait()
 sys.stdin.readline()
-if not (os.fork() if sys.argv[2] == "hooks" else ctypes.PyDLL(None).fork()):
+if not os.fork():
     with Log.open("child", create=True, archive=sys.argv[1]) as own:
         own.append(b"y")
     sys.exit(7)
@@ -226,11 +225,10 @@ print(os.waitstatus_to_exitcode(os.wait()[1]), flush=True)
 """
 
 
-@pytest.mark.parametrize("fork", ["hooks", "no hooks"])
-def test_a_child_that_is_forked_during_a_request_archives_and_ends(tmp_path, relay, address, fork):
+def test_a_child_that_is_forked_during_a_request_archives_and_ends(tmp_path, relay, address):
     is_held, may_go = threading.Event(), threading.Event()
     relay.before_request = lambda: is_held.is_set() or (is_held.set(), may_go.wait())
-    with subprocess.Popen([sys.executable, "-W", "ignore::DeprecationWarning", "-c", FORKING, address, fork], text=True,
+    with subprocess.Popen([sys.executable, "-W", "ignore::DeprecationWarning", "-c", FORKING, address], text=True,
                           cwd=tmp_path, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
                           start_new_session=True) as program:
         try:

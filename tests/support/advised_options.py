@@ -15,7 +15,7 @@ from kudu_storage.cli.online.command import OnlineCommand
 OPTION = re.compile(r"(?<![\w-])--(?!name=value)[a-z][\w-]*[a-z\d](?![\w-])")
 # Kudu's servers call their flags configuration parameters, in errors that our commands pass on.
 _ABOUT_A_SERVER = re.compile(r"server|master|configuration parameter|\bKudu\b|\bits\b|\btheir\b", re.IGNORECASE)
-_OTHER_PROGRAM = re.compile(r"\b(?:pip install|setup\.py build_\w+) --[\w-]+")
+_OTHER_PROGRAM = re.compile(r"\b(?:pip install|setup\.py build_\w+) --[\w-]+|uWSGI with .*")
 
 
 @functools.cache

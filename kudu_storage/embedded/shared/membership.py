@@ -7,7 +7,7 @@ from kudu_storage.background.threads import is_background_thread, refuse_eventle
 from kudu_storage.embedded.shared.link import OwnerLink
 from kudu_storage.embedded.shared.service import Arguments, OwnerService
 from kudu_storage.errors import KuduStorageError, WrongType
-from kudu_storage.process.forks import after_fork_in_child, notice_fork
+from kudu_storage.process.forks import after_fork_in_child, refuse_fork_without_hooks
 from kudu_storage.process.process_end import Finalizer, at_worker_end
 from kudu_storage.process.weak_members import WeakMembers
 
@@ -18,7 +18,7 @@ class ProcessLink[S: OwnerService]:
     """Opens the link. Raises what opening the tablet raises."""
 
     def __init__(self, link: OwnerLink[S], timeout_s: float | None) -> None:
-        notice_fork()
+        refuse_fork_without_hooks()
         refuse_eventlet()
         self._link = link
         _memberships.add(self)
@@ -30,7 +30,7 @@ class ProcessLink[S: OwnerService]:
 
     @property
     def link(self) -> OwnerLink[S]:
-        notice_fork()
+        refuse_fork_without_hooks()
         return self._link
 
     @property

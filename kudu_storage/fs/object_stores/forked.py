@@ -22,7 +22,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from typing import Any, Final
 
-from kudu_storage.process.forks import after_fork_in_child, around_fork_in_parent, notice_fork
+from kudu_storage.process.forks import after_fork_in_child, around_fork_in_parent, refuse_fork_without_hooks
 from kudu_storage.process.process_end import Finalizer
 from kudu_storage.process.unpatched import original
 
@@ -71,7 +71,7 @@ def keep_for_children(owner: object, file_systems: FileSystems) -> None:
 def spare_for(url: str) -> FileSystems | None:
     """Return None if this process can create file systems. Raises OSError if it cannot, and has no spare (B3)."""
     _watch_forks()
-    notice_fork()
+    refuse_fork_without_hooks()
     if not _is_stuck():
         return None
     for one in _inherited:
@@ -120,8 +120,6 @@ def _end_sdk(shut_down: Callable[[], None], parent_pid: int) -> None:
     """Shut the AWS SDK down at exit, except in a child, where that would join threads that it lacks (B4)."""
     if os.getpid() == parent_pid:
         shut_down()
-    else:
-        notice_fork()       # for a fork without Python's hooks
 
 
 after_fork_in_child(_abandon_parent)

@@ -11,7 +11,7 @@ from typing import Any, Final, Protocol
 
 from kudu_storage._native.base.uninterrupted import uninterrupted
 from kudu_storage.background.threads import new_lock, start_thread, system_ident
-from kudu_storage.process.forks import after_fork_in_child, notice_fork
+from kudu_storage.process.forks import after_fork_in_child, refuse_fork_without_hooks
 
 _WORKERS_MAX: Final = 4
 _POLL_S: Final = 0.25
@@ -165,7 +165,7 @@ _archiver = Archiver()
 
 
 def process_archiver() -> Archiver:
-    notice_fork()
+    refuse_fork_without_hooks()
     return _archiver
 
 

@@ -13,7 +13,7 @@ from kudu_storage.common.opid import OpId
 from kudu_storage.common.time_limits import limited
 from kudu_storage.common.times import Duration
 from kudu_storage.errors import KuduStorageError, Unsupported
-from kudu_storage.process.forks import PerProcess, notice_fork
+from kudu_storage.process.forks import PerProcess, refuse_fork_without_hooks
 from kudu_storage.wal.consumer_positions import ConsumerLag
 from kudu_storage.wal.log.backend import Front, LogBackend
 from kudu_storage.wal.log.joined import JoinedBackend
@@ -30,7 +30,7 @@ class SharedBackend(LogBackend):
 
     def __init__(self, given_path: str, opening: Opening, timeout_s: float | None) -> None:
         super().__init__(opening.path, given_path)
-        notice_fork()
+        refuse_fork_without_hooks()
         refuse_eventlet()
         self._appender = LogAppender()      # Native code finds the current writer here.
         with limited(timeout_s):
@@ -51,7 +51,7 @@ class SharedBackend(LogBackend):
         log = self._joined
         if self.is_closed or (log.pid == os.getpid() and not log.writer.is_poisoned):
             return log
-        notice_fork()
+        refuse_fork_without_hooks()
         with self._joining.get():
             if self._joined is log and not self.is_closed:
                 if log.pid == os.getpid() and not log.is_closed:

@@ -118,7 +118,7 @@ def test_threads_that_share_the_connections_each_get_their_own_time_and_columns(
 
 
 FORKING = """
-import ctypes, os, sys
+import os, sys
 from kudu_storage.directories import Directories
 
 def total():
@@ -128,13 +128,12 @@ tables = Directories(sys.argv[1])
 tables.sql("set threads = 4")
 assert total() == total() == [(3,)]
 unread, connection = tables.sql("from t"), tables.duckdb()
-for fork in (os.fork, ctypes.PyDLL(None).fork):     # the second runs none of Python's hooks, as uWSGI's
-    for query_count in (0, 2):
-        if not (pid := fork()):
-            assert all(total() == [(3,)] for _ in range(query_count))
-            del unread, connection, tables
-            sys.exit()
-        assert os.waitpid(pid, 0)[1] == 0 and total() == [(3,)]
+for query_count in (0, 2):
+    if not (pid := os.fork()):
+        assert all(total() == [(3,)] for _ in range(query_count))
+        del unread, connection, tables
+        sys.exit()
+    assert os.waitpid(pid, 0)[1] == 0 and total() == [(3,)]
 """
 
 

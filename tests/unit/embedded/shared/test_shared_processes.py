@@ -25,7 +25,7 @@ from kudu_storage import Log, Tablet
 from kudu_storage.changes import Upserted
 from kudu_storage.embedded.shared import connection
 from kudu_storage.embedded.shared.tablet_service import TabletService
-from kudu_storage.errors import DiskError, InvalidArgument, LogClosed, TabletClosed
+from kudu_storage.errors import DiskError, InvalidArgument, LogClosed, TabletClosed, Unsupported
 
 pytestmark = pytest.mark.real_time
 FORK = multiprocessing.get_context("fork")
@@ -192,36 +192,28 @@ def test_an_object_from_before_a_fork_works_in_children_and_outlasts_the_parents
 
 @USERS
 @pytest.mark.parametrize("role", ["owner", "guest"])
-def test_an_object_works_after_a_fork_without_pythons_hooks(tmp_path, start, user_type, role):
+def test_an_object_is_refused_after_a_fork_without_pythons_hooks(tmp_path, start, user_type, role):
     """The parent is a new process, because threads that other tests have left in this one wake up at any time."""
     require_success(start(use_after_fork_without_hooks, tmp_path, user_type, role))
 
 
 def use_after_fork_without_hooks(tmp_path, user_type, role):
-    users, has_written, is_closed = [user_type(tmp_path) for _ in range(2)], FORK.Event(), FORK.Event()
+    users, was_refused = [user_type(tmp_path) for _ in range(2)], FORK.Event()
     user = users[role == "guest"]
     user.write(0)
     if not (pid := fork_without_hooks()):
         try:
-            user.write(1)
-            has_written.set()
-            is_closed.wait()
-            user.write(3)
+            with pytest.raises(Unsupported, match="--lazy-apps"):
+                user.write(1)
+            was_refused.set()
         except BaseException:
             traceback.print_exc()
         finally:
             os._exit(0)
-    try:
-        assert has_written.wait(WAIT_S)
-        user.write(2)
-        users[1].opened.close(), users[0].opened.close()
-        is_closed.set()
-        user = user_type(tmp_path)
-        wait_until(lambda: user.numbers() == [0, 1, 2, 3])
-    finally:
-        os.kill(pid, signal.SIGKILL)
-        os.waitpid(pid, 0)
-    user.opened.close()
+    os.waitpid(pid, 0)
+    user.write(2)
+    assert was_refused.is_set() and user.numbers() == [0, 2]
+    users[1].opened.close(), users[0].opened.close()
 
 
 def fork_without_hooks():
