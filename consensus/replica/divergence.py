@@ -1,10 +1,10 @@
 """The error with which a member stops whose outcome of an operation does not count. Pure."""
-import shlex
 from typing import Final
 
 from consensus.replica.agreement import Agreement, Divergence
 from consensus.replica.outcomes import SUSPECT, outcome_text
 from consensus.replica.versions import Versions
+from kudu_storage.common.shell import shell_command
 from kudu_storage.errors import StateDiverged
 
 RESTORE: Final = "delete this member's directory and its state machine's files, and start it again"
@@ -27,5 +27,5 @@ def divergence_error(core: Agreement, divergence: Divergence, versions: Versions
             own, other = f"an operation before {core.earlier.first} has one outcome", "the group agreed on another"
         advice = (f"start this member with the code and the settings that it had then, and take a snapshot before you "
                   f"change them; to accept the new outcome instead, stop all members, run "
-                  f"`rm {shlex.quote(path)}`, and delete the same file of the others")
+                  f"{shell_command('rm', path)}, and delete the same file of the others")
     return StateDiverged(f"{own} on this member, but {other}", index=index, advice=advice)

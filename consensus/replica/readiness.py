@@ -7,13 +7,13 @@ Y2  It has caught up once it has applied what was committed when it found a lead
 """
 import asyncio
 import contextlib
-import shlex
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Any, Final
 
 from consensus.member.member import Member
 from consensus.raft.configuration import Config, MemberType
 from consensus.raft.state import State
+from kudu_storage.common.shell import shell_command
 from kudu_storage.errors import CorruptionError, ReplicaError
 
 BEHIND: Final = "it has not applied what its leader has committed yet"
@@ -36,7 +36,7 @@ def why_not_ready(facts: Mapping[str, Any]) -> str | None:
 
 def corrupt_state(cause: BaseException, outcomes_path: str, *, is_alone: bool) -> CorruptionError:
     """A sole voter has agreed with itself on the errors that the corruption has caused, and must forget that."""
-    forget = f", run `rm -f {shlex.quote(outcomes_path)}`" if is_alone else ""
+    forget = f", run {shell_command('rm', '-f', outcomes_path)}" if is_alone else ""
     return CorruptionError(
         f"the state machine's files are corrupt: {str(cause).partition('; try: ')[0]}",
         advice=f"stop the member, move those files away{forget} and start it again; it loads its snapshot, if any, and "

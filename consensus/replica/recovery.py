@@ -6,7 +6,6 @@ import contextlib
 import hashlib
 import logging
 import os
-import shlex
 from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 from typing import Final, NamedTuple
@@ -23,6 +22,7 @@ from consensus.transport.addresses import is_wildcard
 from consensus.transport.configs import config_before, config_from, record_config
 from consensus.transport.names import Names, is_uuid
 from kudu_storage.common.opid import MINIMUM_OPID, OpId
+from kudu_storage.common.shell import command
 from kudu_storage.errors import BadFrame, CorruptionError, InvalidArgument, LogLocked, MissingKey, NoSpace
 from kudu_storage.fs import Disk
 from kudu_storage.fs.files.key_providers import KeyProvider
@@ -100,7 +100,7 @@ def open_replica(directory: str, me: str, tablet_id: str, first: Config, names: 
     way = way_after_loss_of_log(wal, metadata, snapshot, me)
     if way is Way.REFUSE and not accept_loss:
         raise CorruptionError("the log is missing", path=wal, advice=ALONE if snapshot is None else (
-            f"{ALONE}; or run `kudu-storage raft recover {shlex.quote(directory)} --force`, which gives up the "
+            f"{ALONE}; or run {command('raft', 'recover', directory, '--force')}, which gives up the "
             f"operations after {snapshot.last}"))
     if way is not Way.START:    # Recreating the directory first would hide the loss after a crash.
         metadata.forget(has_history=repairs or snapshot is not None)

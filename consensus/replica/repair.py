@@ -11,7 +11,6 @@ E2  Only the signal gives up a state on disk that is ahead of its log, or the fi
 import contextlib
 import glob
 import os
-import shlex
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
@@ -26,6 +25,7 @@ from consensus.transport.configs import config_from, record_config
 from consensus.transport.extras import GROUP_ID_FIELD, new_origin
 from consensus.transport.names import Names
 from kudu_storage._native.messages.consensus_ops import fixed64_field
+from kudu_storage.common.shell import shell_command
 from kudu_storage.errors import CorruptionError, InvalidArgument, KuduStorageError, MissingKey, NewerVersion, NotFound
 from kudu_storage.fs import Disk
 from kudu_storage.fs.consensus_metadata import read_consensus_metadata
@@ -117,7 +117,7 @@ class Repair:
             if part in (_INSTANCE, *_RECORDS):
                 if not self.is_enabled:
                     error.advice = _with_peers(self._signal) if part == _INSTANCE \
-                        else f"{error.advice}: `rm {shlex.quote(self._path(part))}`"
+                        else f"{error.advice}: {shell_command('rm', self._path(part))}"
                     raise error
                 return self._set_aside(part)
             metadata = None if part == METADATA else self._metadata()
@@ -247,7 +247,7 @@ def _with_peers(signal: str) -> str:
 
 
 def _by_signal(signal: str) -> str:
-    return f"run `touch {shlex.quote(signal)}` and start it again"
+    return f"run {shell_command('touch', signal)} and start it again"
 
 
 def is_retained(log: Log, error: CorruptionError) -> bool:

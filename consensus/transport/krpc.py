@@ -51,7 +51,6 @@ from consensus.transport.ports import ReplicaAdmin, TabletCopier
 from consensus.transport.routes import Deliver, OnConnection, Route
 from consensus.transport.service import SERVICE, ConsensusService
 from kudu_storage._native.messages.consensus_ops import fixed64_field
-from kudu_storage.common.listing import unlisted
 from kudu_storage.errors import BadFrame, InvalidArgument, RemoteError, RpcBackpressure, RpcError
 from kudu_storage.protos import pb
 from kudu_storage.rpc.connection import ClientConnection, OnDone, Reply
@@ -88,7 +87,6 @@ class TransportOptions:
             raise InvalidArgument(f"a transport option is out of range: {self}")
 
 
-@unlisted("instance_seqno", "me", "names", "options", "peers", "service")
 class Endpoint:
     """One RPC server and its connections to peers, which the replicas of many groups can share."""
 

@@ -17,7 +17,6 @@ from consensus.raft.messages import Outgoing, UpdateRequest, UpdateResponse, Vot
 from consensus.raft.origin import Origin
 from consensus.transport.names import Names
 from kudu_storage.background.tasks import shielded
-from kudu_storage.common.listing import unlisted
 from kudu_storage.errors import ConnectionLost, NoSuchMethod, ReplicaError
 from kudu_storage.rpc.core.codes import RpcCode
 
@@ -28,7 +27,6 @@ class _Call(NamedTuple):
     caller: str
 
 
-@unlisted("names")
 class MemoryNetwork:
     """An in-memory network for replicas in one event loop, with partitions for tests."""
 

@@ -13,8 +13,8 @@ from kudu_servers.base.flags import IGNORED
 from kudu_servers.local.cluster import LocalCluster
 from kudu_servers.local.layout import count_of, kept_ports
 from kudu_servers.local.supervisor import KEEP_TABLES
+from kudu_storage.common.shell import command
 from kudu_storage.fs.files.presence import exists
-from kudu_storage.wal.way_out import command
 lazy from kudu_servers.local.control_shell import serve
 lazy from kudu_servers.local.quickstart import steps
 

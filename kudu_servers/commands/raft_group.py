@@ -15,6 +15,7 @@ from kudu_storage.cli.keys import provider_options, take_provider, warn_if_defau
 from kudu_storage.cli.table import human_bytes, table_text
 from kudu_storage.cli.tls_options import take_tls, with_tls
 from kudu_storage.cli.units import FractionalSeconds
+from kudu_storage.common.shell import shell_command
 lazy import consensus
 lazy from consensus.client.background import run_blocking
 lazy from consensus.client.client import ReplicaClient
@@ -180,5 +181,5 @@ def restore(backup: str, directory: str, member: str, **keys: Any) -> None:
     instance = Path(found.path, "instance")
     if not os.geteuid() and (owner := next(filter(None, map(intended_owner, instance.parents)), 0)) \
             and owner != instance.stat().st_uid:
-        click.echo(f"warning: the files belong to root; unless the member runs as root, run `chown -R {owner} "
-                   f"{found.path}`", err=True)
+        click.echo("warning: the files belong to root; unless the member runs as root, run "
+                   f"{shell_command('chown', '-R', owner, found.path)}", err=True)

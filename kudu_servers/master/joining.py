@@ -27,6 +27,7 @@ from kudu_servers.master.group import CONSENSUS, SERVICE, Group, MasterDescripti
 from kudu_servers.master.rules.refusals import MasterError
 from kudu_servers.master.survey import Survey, peer_of, take_survey
 from kudu_servers.tablet_manager.files import MASTERS_TABLET
+from kudu_storage.common.shell import command
 from kudu_storage.errors import InvalidArgument, RpcError, Timeout
 from kudu_storage.protos import pb
 
@@ -178,9 +179,9 @@ class Joining:
             return None
         former = _predecessor(leader, own, self._base.uuid.encode())
         if former and response.error.code == MasterError.MASTER_ALREADY_PRESENT:    # Kudu, or release 0.6.0 or older
+            masters = ",".join(self._group.listed) or leader.address
             return (f"the leader master at {leader.address} does not replace the former master at this address by "
-                    f"itself; run `kudu-storage master remove {','.join(self._group.listed) or leader.address} {own} "
-                    f"--master_uuid={former}`")
+                    f"itself; run {command('master', 'remove', masters, own, f'--master_uuid={former}')}")
         return f"the leader master at {leader.address} has not added it: {response.error.status.message}"
 
     async def _ask_to_demote(self, leader: MasterDescription, config: pb.RaftConfigPB) -> str | None:
@@ -210,7 +211,7 @@ class Joining:
                  if one.is_empty and one.address != own]
         addresses = ",".join(self._group.listed or sorted([*survey.unknown, *(one.address for one in survey.masters)]))
         # A node's status names the way out, which is not the doctor's.
-        advice = [] if self._group.are_seeds else [f"if that lasts, run `kudu-storage cluster doctor {addresses}`"]
+        advice = [] if self._group.are_seeds else [f"if that lasts, run {command('cluster', 'doctor', addresses)}"]
         return "; ".join(["it is waiting for the other masters to elect a leader", *absent, *empty, *advice])
 
     def _note(self, trouble: str | None) -> None:

@@ -24,7 +24,6 @@ from kudu_servers.master.service import MasterService
 from kudu_servers.master.state.load_history import History
 from kudu_storage.background.blocking import in_thread
 from kudu_storage.background.tasks import start_task
-from kudu_storage.common.listing import unlisted
 from kudu_storage.errors import KuduStorageError, Timeout
 from kudu_storage.fs import Disk
 from kudu_storage.fs.erasure import erase_command, is_erasable
@@ -34,7 +33,6 @@ lazy from kudu_servers.master.pages import MasterPages
 _log = logging.getLogger(__name__)
 
 
-@unlisted("base", "catalog_manager", "manager", "tservers")
 class Master(Server):
     """A master that runs in this process, on the current asyncio event loop.
 
@@ -133,5 +131,5 @@ class Master(Server):
 def _advice_to_start_empty(roots: ServerRoots) -> str:
     """Return the way out for directories that do not open, and so give the master no UUID."""
     return ("check that the --fs_* flags are those of the last run, and that all disks are mounted; otherwise, while "
-            f"the other masters have a leader, run `{erase_command(roots, force=True)}` and start this master again, "
+            f"the other masters have a leader, run {erase_command(roots, force=True)} and start this master again, "
             "which then gets the catalog from them")

@@ -15,6 +15,7 @@ from typing import Final
 from kudu_servers.node.lone_catalog import catalog_of, rebuild_catalog
 from kudu_storage.common.disk_errors import disk_errors
 from kudu_storage.common.hybrid_time import AHEAD_US_MAX, from_micros, now, to_datetime
+from kudu_storage.common.shell import command
 from kudu_storage.embedded.backends.openable import openable_superblock
 from kudu_storage.embedded.tablet import Tablet
 from kudu_storage.errors import InvalidArgument, NotFound, Unsupported
@@ -45,7 +46,6 @@ from kudu_storage.schema.rules import check_table_name
 from kudu_storage.wal.archive_record import read_record
 from kudu_storage.wal.consumer_positions import consumer_names
 from kudu_storage.wal.missing_log import is_log
-from kudu_storage.wal.way_out import command
 
 _DIRECTORIES: Final = (DATA, WALS, TABLET_META, CONSENSUS_META)
 # An entry is one cell of the catalog, and has two schemas while its table is altered. The rest is for a new name.

@@ -8,13 +8,13 @@ import contextlib
 import fcntl
 import json
 import os
-import shlex
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Any, Final
 
 from kudu_storage._native.base.lock_file import LockFile
+from kudu_storage.common import shell
 from kudu_storage.common.disk_errors import disk_errors
 from kudu_storage.errors import BadChecksum, BadFormat, DirectoryLocked, NoSpace
 from kudu_storage.fs import Disk
@@ -72,7 +72,7 @@ def write_arguments(directory: str, arguments: Mapping[str, Any]) -> None:
 
 def command(action: str, directory: str, *arguments: str) -> str:
     """Return a `node` command for this directory, in backticks."""
-    return f"`{shlex.join(['kudu-storage', 'node', action, directory, *arguments])}`"
+    return shell.command("node", action, directory, *arguments)
 
 
 class NodeLock:

@@ -13,7 +13,6 @@ import asyncio
 import contextlib
 import logging
 import os
-import shlex
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from typing import Final
@@ -37,6 +36,7 @@ from kudu_storage.background.tasks import start_task
 from kudu_storage.client.cluster.access import connection_options
 from kudu_storage.client.cluster.servers import Servers
 from kudu_storage.common.backoff import doubled_s
+from kudu_storage.common.shell import command
 from kudu_storage.errors import InvalidArgument, KuduStorageError
 from kudu_storage.fs import Disk
 from kudu_storage.fs.erasure import erase_command
@@ -181,8 +181,8 @@ class NodeServers:
     def _advise_repair(self, error: BaseException) -> BaseException:
         """A tablet server's own advice counts on other replicas."""
         if isinstance(error, KuduStorageError) and self._is_lone_loss(NODE_TSERVER, error):
-            root = shlex.quote(str(self._roots(NODE_TSERVER).wal_root))
-            error.advice = f"stop the node, and run `kudu-storage repair {root}`, or restore a backup"
+            root = self._roots(NODE_TSERVER).wal_root
+            error.advice = f"stop the node, and run {command('repair', root)}, or restore a backup"
         return error
 
     async def _run_master(self) -> None:
@@ -209,7 +209,7 @@ class NodeServers:
             if error.advice == SAME_LIST:
                 error.advice = "the same peers on all nodes of a new group"
             elif self._is_lone_loss(NODE_MASTER, error):
-                error.advice = (f"run `{erase_command(master.base.roots, force=True)}`; the node then rebuilds its "
+                error.advice = (f"run {erase_command(master.base.roots, force=True)}; the node then rebuilds its "
                                 "catalog from its tablets")
             raise
 

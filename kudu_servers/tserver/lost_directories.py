@@ -22,6 +22,6 @@ def advising_erasure(base: ServerBase) -> Iterator[None]:
         if is_within and is_loss and is_erasable(roots):
             error.advice = ("mount all disks, and give the --fs_data_dirs, --fs_metadata_dir and --fs_wal_dir that the "
                             "server last ran with; if the files are lost for good, and all tablets have a majority "
-                            f"without this server, give up its replicas with `{erase_command(roots)}` and start it "
+                            f"without this server, give up its replicas with {erase_command(roots)} and start it "
                             "again")
         raise

@@ -36,7 +36,7 @@ def check_not_duplicate(roots: ServerRoots) -> None:
 def _duplicate_error(roots: ServerRoots, why: str) -> InvalidArgument:
     return InvalidArgument(
         f"this server's directories are a copy of another server's: {why}", path=str(roots.wal_root),
-        advice=f"empty directories for a new server, as after `{erase_command(roots)}`; if the other one is gone for "
+        advice=f"empty directories for a new server, as after {erase_command(roots)}; if the other one is gone for "
                f"good and these have its latest data, delete the file {DUPLICATE_UUID.name}")
 
 

@@ -23,7 +23,6 @@ from kudu_servers.base.flags import Flags
 from kudu_servers.base.lifecycle import Server
 from kudu_servers.base.replica_flags import tablet_options
 from kudu_servers.base.server import VERSION, ServerBase
-from kudu_servers.security.keyring import INSTALL
 from kudu_servers.tablet_copy.client import CopyOptions
 from kudu_servers.tablet_copy.service import SourceOptions, TabletCopyService
 from kudu_servers.tablet_copy.throttler import Throttler
@@ -50,8 +49,7 @@ from kudu_storage.background.blocking import in_thread
 from kudu_storage.background.lasting_executor import LastingExecutor
 from kudu_storage.background.tasks import start_task
 from kudu_storage.common.hybrid_time import to_micros
-from kudu_storage.common.listing import unlisted
-from kudu_storage.errors import InvalidArgument, Timeout, Unsupported
+from kudu_storage.errors import InvalidArgument, Timeout
 from kudu_storage.fs import Disk
 lazy from kudu_servers.tserver.pages import TabletServerPages
 
@@ -61,7 +59,6 @@ _ACCESS_FLAGS: Final = (ENFORCES, "tserver_inject_invalid_authz_token_ratio")
 _log = logging.getLogger(__name__)
 
 
-@unlisted("keyring", "manager", "send_heartbeats")
 class TabletServer(Server):
     """A tablet server that runs in this process, on the current asyncio event loop.
 
@@ -246,17 +243,13 @@ class TabletServer(Server):
         self._source.options = replace(self._source.options, idle_s=self.flags["tablet_copy_idle_timeout_sec"])
 
     def _serve_data(self, services: TabletServices, changes: ChangeService) -> None:
-        """Add or replace the services for clients. Raises Unsupported if this server cannot verify tokens."""
+        """Add or replace the services for clients."""
         base, keyring, flags, access, why_withheld = self._base, self.keyring, self.flags, None, None
-        if flags[ENFORCES] and keyring.can_make_keys:
+        if flags[ENFORCES]:
             if keyring.tokens is None:
                 in_thread(keyring.make_keys)      # the next heartbeat asks for the signing keys
             access = TableAccess(keyring, base.access, self.manager.running,
                                  flags["tserver_inject_invalid_authz_token_ratio"])
-        elif flags.given.get(ENFORCES):
-            raise Unsupported(f"--{ENFORCES} needs the package cryptography", advice=INSTALL)
-        elif flags[ENFORCES]:
-            why_withheld = f"this server needs the package cryptography to enforce the masters' policy; try: {INSTALL}"
         elif ENFORCES not in flags.given | flags.implied and keyring.terms.require_authentication \
                 and self._masters.listed:
             why_withheld = "no master has told this server yet whether the cluster has a policy of privileges"

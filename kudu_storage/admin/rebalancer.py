@@ -42,6 +42,7 @@ from kudu_storage.background.tasks import start_task
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.addresses import parse_addresses
 from kudu_storage.client.cluster.deadlines import Deadline
+from kudu_storage.common.shell import command
 from kudu_storage.errors import ClusterError, KuduTimedOut
 from kudu_storage.protos import pb
 lazy from kudu_storage.admin.undo import UndoLog
@@ -176,7 +177,7 @@ def _check_targets_can_lead(report: Report, layouts: list[TabletLayout], moves: 
             raise statuses.cluster_error(
                 statuses.ILLEGAL_STATE, f"tablet server {target.uuid} ({target.address}) is quiescing, so it cannot "
                 f"take the only replica of tablet {move.tablet_id}",
-                advice=f"kudu-storage tserver quiesce stop {target.address}")
+                advice=command("tserver", "quiesce", "stop", str(target.address)))
 
 
 def tablets_with_duplicates(report: Report) -> list[str]:

@@ -23,6 +23,7 @@ from kudu_storage.client.cluster.addresses import Address
 from kudu_storage.client.cluster.tablet_scan import block_of
 from kudu_storage.common.backoff import doubled_s
 from kudu_storage.common.opid import OpId
+from kudu_storage.common.shell import command
 from kudu_storage.errors import ClusterError, RpcError
 from kudu_storage.protos import enum_name, pb
 from kudu_storage.rpc.proxy import Answer, CallOptions
@@ -97,7 +98,7 @@ class RemoteReplicas:
 
     def _not_found(self, tablet_id: str) -> ClusterError:
         return statuses.cluster_error(statuses.NOT_FOUND, f"Tablet not found: {tablet_id} on {self.server.address}",
-                                      advice=f"kudu-storage remote_replica list {self.server.address}")
+                                      advice=command("remote_replica", "list", str(self.server.address)))
 
     async def _send(self, service: str, method: str, request: Message) -> Answer:
         """Send an RPC, and leave an error in its response to the caller."""

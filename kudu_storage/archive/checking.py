@@ -21,6 +21,7 @@ from kudu_storage.archive.stored.claims import claimed
 from kudu_storage.archive.stored.packs import PackChecks
 from kudu_storage.archive.succeeding import late_writes, writes_of_copies
 from kudu_storage.common.hybrid_time import time_text, to_micros
+from kudu_storage.common.shell import command
 from kudu_storage.common.times import duration_text
 from kudu_storage.errors import CorruptionError, InvalidArgument, KuduStorageError, MissingKey, NotFound, Unsupported
 from kudu_storage.fs.files.layout import WALS, find_tablets
@@ -36,7 +37,6 @@ from kudu_storage.wal.lineage import read_truncations
 from kudu_storage.wal.log_inspection import first_entries
 from kudu_storage.wal.manifest import read_log_manifest
 from kudu_storage.wal.reader import list_segments, open_segment
-from kudu_storage.wal.way_out import command
 
 _AHEAD_S_MAX: Final = 900       # by which the clock of a backup may have been ahead of this one
 

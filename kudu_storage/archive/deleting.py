@@ -11,13 +11,13 @@ from kudu_storage.archive.sources import logs_of
 from kudu_storage.archive.stored.claims import read_claims
 from kudu_storage.archive.stored.files import RECORDS, RETIRED, Repository, entries
 from kudu_storage.archive.succeeding import is_here
+from kudu_storage.common.shell import command
 from kudu_storage.errors import DirectoryLocked, InvalidArgument
 from kudu_storage.fs.files.presence import is_dir
 from kudu_storage.fs.object_stores.paths import Location
 from kudu_storage.fs.roots import server_roots
 from kudu_storage.wal.archive.history import Branch
 from kudu_storage.wal.archive_record import read_record
-from kudu_storage.wal.way_out import command
 
 
 def delete(location: AnyPath, name: str, *, dry_run: bool = False, key: Key = None, old_keys: Sequence[bytes] = ()

@@ -33,6 +33,7 @@ from kudu_storage.archive.stored.files import Repository, is_there
 from kudu_storage.archive.succeeding import begin, is_here, names_of_successor, replaced_error, take_over
 from kudu_storage.background.deferred_logging import get_logger
 from kudu_storage.background.openings import Closable
+from kudu_storage.common.shell import command
 from kudu_storage.errors import (
     DirectoryLocked,
     DiskError,
@@ -51,7 +52,6 @@ from kudu_storage.fs.files.staged_directory import INNER_STAGING, StagedDirector
 from kudu_storage.fs.roots import ServerRoots, server_roots
 from kudu_storage.wal.archive.history.continuation import tablet_id_in
 from kudu_storage.wal.archive_record import read_record
-from kudu_storage.wal.way_out import command
 
 _log = get_logger(__name__)
 _POLL_S: Final = 0.02

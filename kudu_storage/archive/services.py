@@ -20,9 +20,9 @@ from kudu_storage.archive.sources import SourceDir
 from kudu_storage.archive.stored.files import RECORDS, Repository, is_there
 from kudu_storage.archive.stored.records import Record, Succession, is_unclaimed
 from kudu_storage.common.hybrid_time import from_micros, time_text
+from kudu_storage.common.shell import command
 from kudu_storage.errors import InvalidArgument, MissingOperations, NotFound
 from kudu_storage.fs.object_stores.paths import Location
-from kudu_storage.wal.way_out import command
 
 _HANDOVER: Final = from_micros(600_000_000)     # how long a former owner may go on after its successor, in a deploy
 

@@ -8,9 +8,9 @@ from kudu_storage.archive.catalog import Catalog
 from kudu_storage.archive.services import Service
 from kudu_storage.archive.sources import SourceDir, identity_of_root, permissions_for_home
 from kudu_storage.archive.stored.records import Succession, read_successions
+from kudu_storage.common.shell import command
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.fs.roots import server_roots
-from kudu_storage.wal.way_out import command
 
 
 def is_here(source: SourceDir) -> bool | None:

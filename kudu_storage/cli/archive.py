@@ -19,9 +19,9 @@ from kudu_storage.common.report_text import counted
 from kudu_storage.common.sizes import size_text
 from kudu_storage.errors import LossNotAccepted, NotFound
 lazy from kudu_storage.archive import BranchInfo, list_backups
+lazy from kudu_storage.common.shell import command
 lazy from kudu_storage.fs.object_stores.paths import address_of, for_commands
 lazy from kudu_storage.replay.rebuilding import RebuildProgress
-lazy from kudu_storage.wal.way_out import command
 
 _QUIET = click.option("--quiet", is_flag=True, help="Print only errors and warnings.")
 _BRANCH = click.option("--branch", metavar="ID", help="Branch to use instead of the current one, as `list` shows it.")

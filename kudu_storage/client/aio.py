@@ -38,7 +38,6 @@ from kudu_storage.client.scanner import BaseScanner
 from kudu_storage.client.sql_threads import SqlThreads
 from kudu_storage.client.tokens import BaseScanToken, BaseScanTokenBuilder, read_token
 from kudu_storage.common.hybrid_time import hybrid_time_of
-from kudu_storage.common.listing import unlisted
 from kudu_storage.common.pacer import Pacer
 from kudu_storage.common.times import Duration, duration_seconds
 from kudu_storage.errors import InvalidArgument, TabletClosed, WrongLoop
@@ -62,7 +61,6 @@ lazy from kudu_storage.table.predicates import Predicates
 _closing: set[asyncio.Task[None]] = set()
 
 
-@unlisted("write_queues")
 class Client(BaseClient):
     """An asyncio client, for the tasks of one event loop. Use `async with`, or await it and call close().
 

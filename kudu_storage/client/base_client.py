@@ -17,7 +17,6 @@ from kudu_storage.client.partitioning import Partitioning
 from kudu_storage.client.schema import for_a_cluster
 from kudu_storage.client.settings import ClientSettings
 from kudu_storage.client.util import from_hybridtime
-from kudu_storage.common.listing import unlisted
 from kudu_storage.errors import ClusterError, InvalidArgument, KuduNotFound, WrongType
 from kudu_storage.schema.comparison import check_version_column
 from kudu_storage.schema.row_values import Leniency
@@ -29,7 +28,6 @@ lazy from kudu_storage.client.client import Client
 lazy from kudu_storage.rpc.certificate_files import Tls
 
 
-@unlisted("settings")
 class BaseClient:
     """The base of both clients. `worker_class` reads this client's pickled scan tokens in other processes."""
 

@@ -15,7 +15,6 @@ from kudu_storage.client.cluster.range_lookups import read_range
 from kudu_storage.client.cluster.tablet_scan import ScanSpec
 from kudu_storage.common.arguments import bounded, seconds, values_in
 from kudu_storage.common.hybrid_time import TIMESTAMP_MAX, hybrid_time_of
-from kudu_storage.common.listing import unlisted
 from kudu_storage.common.times import Duration
 from kudu_storage.errors import InvalidArgument, KuduNotAuthorized, KuduTimedOut
 from kudu_storage.schema.cell_text import type_name
@@ -66,7 +65,6 @@ def _snapshot_time(at: int | datetime.datetime | None) -> int | None:
     return None if at is None else bounded(hybrid_time_of(at), "a snapshot time", 0, TIMESTAMP_MAX)
 
 
-@unlisted("client", "info")
 class OpenTable:
     """A table's metadata at the time it was opened."""
 

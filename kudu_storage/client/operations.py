@@ -2,7 +2,6 @@
 from collections.abc import Mapping
 from typing import Any, ClassVar, Final
 
-from kudu_storage.common.listing import unlisted
 from kudu_storage.schema.origins import Changes
 from kudu_storage.schema.partial_row import PartialRow, Record
 from kudu_storage.schema.records import prepared, unrecorded_classes
@@ -11,7 +10,6 @@ from kudu_storage.table.conditions import expectation
 lazy from kudu_storage.client.table import Table
 
 
-@unlisted("condition", "is_applied", "op", "row", "table")
 class WriteOperation:
     """A write operation on one row, for Session.apply(). Set its columns with `op["name"] = value`."""
 

@@ -39,7 +39,6 @@ from kudu_storage.client.open_table import OpenTable, required_timeout
 from kudu_storage.client.scan_pass import ScanPass, scanner_closed
 from kudu_storage.common.arguments import bounded
 from kudu_storage.common.hybrid_time import TIMESTAMP_MAX, from_micros
-from kudu_storage.common.listing import unlisted
 from kudu_storage.common.times import Duration
 from kudu_storage.errors import ClusterError, InvalidArgument, KuduNotFound, WrongType
 from kudu_storage.process.weak_members import WeakMembers
@@ -177,7 +176,6 @@ class ScanSettings[TableT: OpenTable]:
             raise statuses.cluster_error(statuses.INVALID_ARGUMENT, error.detail) from None
 
 
-@unlisted("table")
 class BaseScanner[TableT: OpenTable](ScanSettings[TableT]):
     """What the synchronous and the asyncio scanner share. `spec` and `tablets` come from a scan token."""
 
@@ -517,7 +515,6 @@ _METRICS: Final = ("cfile_cache_miss_bytes", "cfile_cache_hit_bytes", "bytes_rea
                    "total_duration_nanos", "cpu_user_nanos", "cpu_system_nanos")
 
 
-@unlisted("block")
 class RowBatch:
     """One batch of rows of a scan."""
 

@@ -17,7 +17,6 @@ from kudu_storage.client.cluster.tablets import Tablet, TabletMap, TabletServer
 from kudu_storage.client.cluster.wire_predicates import put_predicate
 from kudu_storage.client.locations import TokenTablet
 from kudu_storage.client.scanner import Scanner, ScanSettings
-from kudu_storage.common.listing import unlisted
 from kudu_storage.errors import KuduNotSupported
 from kudu_storage.protos import pb
 from kudu_storage.schema.partial_row import PartialRow, Record
@@ -91,7 +90,6 @@ class ReceivedScanToken(ScanToken):
         return ReceivedScanToken, (self._settings, self._serialized)
 
 
-@unlisted("table")
 class BaseScanTokenBuilder[TableT: Table | aio.Table](ScanSettings[TableT]):
     """What the scan token builders of both clients share."""
 

@@ -18,7 +18,6 @@ from kudu_storage._native.cfile.block_cache import BlockCache
 from kudu_storage.common.arguments import path
 from kudu_storage.common.hybrid_time import hybrid_time_of
 from kudu_storage.common.limits import BLOCK_CACHE_BYTES
-from kudu_storage.common.listing import UnlistedInClass, unlisted
 from kudu_storage.directories.catalog import read_catalog
 from kudu_storage.directories.replicas import (
     ReplaySettings,
@@ -43,8 +42,7 @@ from kudu_storage.tablet.stores.history import checked_history_seconds
 _log = logging.getLogger(__name__)
 
 
-@unlisted("open")
-class Directories(metaclass=UnlistedInClass):
+class Directories:
     """The tables in the directories of stopped or running servers, or of embedded tablets. It only reads.
 
     Warnings go to the logger `kudu_storage.directories`.

@@ -6,11 +6,11 @@ E2  The instance files go first. So no server starts with its old UUID and only 
 import contextlib
 import os
 import re
-import shlex
 from collections.abc import Iterator
 from pathlib import Path
 
 from kudu_storage._native.base.disk import Disk
+from kudu_storage.common.shell import command
 from kudu_storage.errors import CorruptionError, InvalidArgument, MissingKey
 from kudu_storage.fs.blocks.directories import DATA, INSTANCE_FILE, lock_instance
 from kudu_storage.fs.consensus_metadata import read_consensus_metadata
@@ -28,7 +28,7 @@ _OWN_NAME = re.compile(rf"\.?[0-9a-f]{{32}}(\..*)?|[0-9a-f]{{2}}|\.?({INSTANCE_F
 
 
 def erase_command(roots: ServerRoots, *, force: bool = False) -> str:
-    return f"{'kudu-storage fs erase --force' if force else 'kudu-storage fs erase'} {shlex.join(roots.flags())}"
+    return command("fs", "erase", *["--force"] * force, *roots.flags())
 
 
 def is_erasable(roots: ServerRoots) -> bool:
@@ -54,7 +54,7 @@ def check_erasable(roots: ServerRoots, *, force: bool) -> None:
                               path=str(roots.wal_root), advice="directories that all belong to one server")
     for doubt in () if force else _doubts(roots):
         raise InvalidArgument(doubt, path=str(roots.metadata_root),
-                              advice=f"give its rows up with `{erase_command(roots, force=True)}`")
+                              advice=f"give its rows up with {erase_command(roots, force=True)}")
 
 
 def _foreign_names(root: Path) -> Iterator[str]:

@@ -7,7 +7,6 @@ a proxy does. isinstance() honours it, and type() is unchanged.
 from typing import TYPE_CHECKING, Any
 from weakref import WeakKeyDictionary
 
-from kudu_storage.common.listing import UnlistedInClass, unlisted
 from kudu_storage.process.extras import import_pyarrow
 from kudu_storage.query.duckdb_protocol import PROTOCOL_FIELDS, PROTOCOL_METHODS, joined_class, scan_base
 lazy from kudu_storage._native.columns.arrow import ArrowStream
@@ -22,8 +21,7 @@ lazy from kudu_storage.query.source import Source
 _snapshots: WeakKeyDictionary[object, Snapshots] = WeakKeyDictionary()
 
 
-@unlisted(*PROTOCOL_METHODS, *PROTOCOL_FIELDS)
-class Scannable(metaclass=UnlistedInClass):
+class Scannable:
     """Rows that DuckDB, polars and pyarrow can read with push-down."""
 
     def _scan_source(self) -> Source:

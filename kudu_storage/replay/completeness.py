@@ -6,6 +6,7 @@ from typing import Final
 lazy from google.protobuf.message import DecodeError
 
 from kudu_storage.common.opid import OpId
+from kudu_storage.common.shell import command
 from kudu_storage.protos import pb
 from kudu_storage.replay.log.operation_types import ALTER_SCHEMA_OP, WRITE_OP
 from kudu_storage.replay.read_replica import ReadReplica
@@ -26,7 +27,7 @@ def check_completeness(read: ReadReplica) -> None:
             "no_table", None, None,
             "the log does not belong to a table: it holds a program's own operations, written by kudu_storage.Log or "
             "consensus.RaftReplica",
-            f"kudu-storage wal stat|verify|export {directory} to inspect the log"))
+            f"{command('wal', 'stat', directory)}, or `wal verify` or `wal export`, to inspect the log"))
         return
     orphan_alter = read.replayer.orphan_alter
     if orphan_alter is not None and lacks_an_alter(read):

@@ -22,7 +22,6 @@ from typing import Any, Final, NamedTuple
 
 from kudu_storage.common.certificate_expiry import WARNING_S
 from kudu_storage.common.limits import CREDENTIALS_BYTES_MAX
-from kudu_storage.common.listing import UnlistedInClass, unlisted
 from kudu_storage.errors import BadFrame, InvalidArgument, ServerNotTrusted, WrongType
 from kudu_storage.process.forks import PerProcess
 from kudu_storage.rpc.negotiation import Credentials, EncryptionPolicy, Identity, ServerTerms, ServerTls
@@ -47,8 +46,7 @@ class Loaded(NamedTuple):
         return ServerTls(self.chain[0], self.serving, is_signed=True, mutual_context=self.serving)
 
 
-@unlisted("arguments", "calling", "check_server", "is_member", "loaded", "server_options", "warning")
-class Tls(metaclass=UnlistedInClass):
+class Tls:
     """The certificates for mutual TLS, for the `tls=` of a `RaftReplica`, a cluster's client and `consensus.connect()`.
 
     To renew a certificate, replace its files. New connections use them without a restart: a member reads them every

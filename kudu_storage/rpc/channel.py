@@ -16,7 +16,6 @@ from collections.abc import Callable, Sequence
 from functools import partial
 
 from kudu_storage.common.backoff import backoff_s
-from kudu_storage.common.listing import unlisted
 from kudu_storage.errors import ConnectionClosed, NegotiationFailed
 from kudu_storage.rpc.connection import Call, ClientConnection, OnDone, Reply, State
 from kudu_storage.rpc.core.framing import Method, Payload
@@ -30,7 +29,6 @@ BACK_OFF_S_MAX = 2.0
 _log = logging.getLogger(__name__)
 
 
-@unlisted("on_end")
 class Channel:
     """Sends RPCs to one address, connecting and reconnecting as needed. Create and use it in one event loop."""
 

@@ -21,7 +21,6 @@ from contextlib import suppress
 
 from kudu_storage.background.blocking import in_daemon_thread
 from kudu_storage.background.tasks import shielded, start_task
-from kudu_storage.common.listing import unlisted
 from kudu_storage.errors import (
     BadFrame,
     CallTimeout,
@@ -55,8 +54,6 @@ _log = logging.getLogger(__name__)
 type OnDone = Callable[[Reply | RpcError], None]
 
 
-@unlisted("credentials_held", "dialed_address", "error", "on_end", "on_next_call", "on_open",
-          "peer_text", "state", "was_open")
 class ClientConnection(Calling):
     """One connection to a server. Create it with `connect()`, or give it a byte stream with `attach()`."""
 

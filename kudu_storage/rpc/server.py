@@ -28,7 +28,6 @@ from typing import Any, Final
 
 from kudu_storage.background.blocking import in_daemon_thread, in_thread
 from kudu_storage.background.tasks import start_task
-from kudu_storage.common.listing import unlisted
 from kudu_storage.errors import (
     AuthenticationRefused,
     ConnectionLost,
@@ -425,7 +424,6 @@ class ServerConnection(Serving):
             self.drain()
 
 
-@unlisted("accepted_count", "connections", "expired_count", "large_frames", "overflow_count")
 class Server:
     """An RPC server. Use `await start(host, port)` to listen, and `await stop(grace_s)` to shut down."""
 

@@ -25,7 +25,6 @@ from typing import Any, Protocol
 
 from google.protobuf.message import DecodeError, Message
 
-from kudu_storage.common.listing import unlisted
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.protos import missing_fields
 from kudu_storage.rpc.core.codes import RpcCode
@@ -121,7 +120,6 @@ def only_for(users: Iterable[str], handler: Callable[[Any], Any]) -> Callable[[A
     return partial(serve_only, frozenset(users), handler)
 
 
-@unlisted("by_name", "together")
 class ServiceRegistry:
     """Services by name. Shared by all connections of a server; services may be added while it runs."""
 

@@ -2,7 +2,6 @@
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from kudu_storage.common.listing import unlisted
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.schema.bounds import key_cell_above, least_key_cell
 from kudu_storage.schema.cell_text import debug_text, type_name
@@ -34,7 +33,6 @@ def _by_name(record: Any, schema: Schema, kind: RowOp | None) -> Any:
     return [None if position in nullable and is_nan(value) else value for position, value in enumerate(record)]
 
 
-@unlisted("values")
 class PartialRow:
     """A row of which only some columns are set, by name or by position, as in kudu-python."""
 

@@ -9,7 +9,6 @@ lazy import pandas
 lazy from pyarrow import compute, types
 
 from kudu_storage._native.columns.block import ColumnBlock
-from kudu_storage.common.listing import unlisted
 from kudu_storage.errors import InvalidArgument, KuduStorageError, MissingExtra
 from kudu_storage.schema.cell_rules import DAYS
 from kudu_storage.schema.origins import Source
@@ -103,7 +102,6 @@ def _row(columns: tuple[str, ...], values: tuple[Any, ...]) -> Row:
     return row_type_of(columns, None)(as_read(values))
 
 
-@unlisted("blocks")
 class ScanResult:
     """All rows of a scan, held in memory in columnar form.
 

@@ -25,7 +25,6 @@ from typing import Any, Final, Literal, Protocol, get_args
 from sortedcontainers import SortedDict
 
 from kudu_storage._native.base.uninterrupted import uninterrupted
-from kudu_storage.common.listing import unlisted
 from kudu_storage.common.sizes import whole_number
 from kudu_storage.errors import Collected, InternalError, InvalidArgument, WrongType
 
@@ -59,7 +58,6 @@ class _Registry(Protocol):
     def _drop(self, anchor: Anchor) -> None: ...
 
 
-@unlisted("kind")
 class Anchor:
     """One holder's claim on the log. Created by `AnchorRegistry.register()`; release it, or use it as a context
     manager.

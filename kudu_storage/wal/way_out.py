@@ -4,11 +4,11 @@ A store is given by its roots. For a plain log, all of them are its directory.
 """
 import contextlib
 import os
-import shlex
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
+from kudu_storage.common.shell import command
 from kudu_storage.fs.files import kinds
 from kudu_storage.fs.files.layout import BACKUPS, WALS, tablet_id_by_path
 from kudu_storage.fs.object_stores.paths import address_prefix
@@ -18,11 +18,6 @@ lazy from kudu_storage.wal.archive_record import read_record
 
 LOST_ROWSET: Final = "the rows in a rowset with a bad block, unless a log has all operations"
 KEY_HINT: Final = "it asks for the file with the key, which --encryption_key_file also names"
-
-
-def command(*words: str | Path) -> str:
-    """Return a command as a shell takes it, in backticks."""
-    return f"`{shlex.join(['kudu-storage', *map(str, words)])}`"
 
 
 def repair_command(roots: ServerRoots, *options: str, sources: Sequence[str] = ()) -> str:

@@ -41,6 +41,8 @@ JOBS = {
     "parse or print a size: common/sizes.py": (r"""["']KiB["']|KMGTPE""", {
         "common/sizes.py",
         "cli/table.py"}),       # It prints sizes exactly as Kudu's tool does.
+    "print a command with a value in it: common/shell.py": (
+        r"""f["'].*(`kudu-storage|["']kudu-storage [a-z]|mkdir|chown|`touch|`rm)[^`"';]*\{""", set()),
     "count a noun: common/report_text.py": (r"def counted\(", {"common/report_text.py"}),
 }
 

@@ -2,6 +2,7 @@
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
+from kudu_storage.common.shell import command
 from kudu_storage.errors import InvalidArgument, LossNotAccepted, Unsupported
 from kudu_storage.fs.files import kinds
 from kudu_storage.fs.files.key_providers import KeyProvider
@@ -12,7 +13,7 @@ from kudu_storage.fs.roots import ServerRoots
 from kudu_storage.wal.fill.copies import NO_BACKUPS, Backups
 from kudu_storage.wal.missing_log import is_log, no_log
 from kudu_storage.wal.tools.repair_steps import Keep, Step
-from kudu_storage.wal.way_out import KEY_HINT, accepting_command, archives_of, command, restore_advice
+from kudu_storage.wal.way_out import KEY_HINT, accepting_command, archives_of, restore_advice
 
 
 @dataclass(frozen=True, slots=True)

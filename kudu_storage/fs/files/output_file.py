@@ -14,6 +14,7 @@ import stat
 from collections.abc import Iterator
 from typing import BinaryIO, Final
 
+from kudu_storage.common.shell import shell_command
 from kudu_storage.errors import DiskError, InvalidArgument, KuduStorageError, NotFound
 from kudu_storage.fs.files import kinds
 from kudu_storage.fs.files.replacement import sync_path
@@ -106,7 +107,7 @@ def require_writable(path: str | os.PathLike[str]) -> None:
         target = os.path.realpath(name)
         if not is_stream(name) and not os.path.isdir(os.path.dirname(target)):
             raise NotFound("the output file's directory does not exist", path=name,
-                           advice=f"mkdir -p {os.path.dirname(target)}")
+                           advice=shell_command("mkdir", "-p", os.path.dirname(target)))
         if os.path.exists(target) and not os.access(target, os.W_OK):
             raise PermissionError(errno.EACCES, os.strerror(errno.EACCES))
         if not is_stream(name):

@@ -9,13 +9,13 @@ S3  A copy takes at most half of the space that its disk has above the reserve.
 """
 import contextlib
 import os
-import shlex
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Final
 
 from kudu_storage._native.base.disk import Disk
 from kudu_storage.common.limits import MIB
+from kudu_storage.common.shell import command
 from kudu_storage.common.shortages import is_shortage
 from kudu_storage.errors import KuduStorageError, NoSpace
 from kudu_storage.fs.block_references import live_references
@@ -88,11 +88,10 @@ def _root_with_space(roots: ServerRoots, blocks: BlockManager, tablet_id: str, s
             if space.capacity_bytes else float("inf")
     root = max(free, key=lambda root: (bool(copies_set_aside(root, tablet_id)), free[root]), default=None)
     if root is None or 2 * size_bytes > free[root]:
-        command = shlex.join(["kudu-storage", "local_replica", "delete", tablet_id.removesuffix(TAIL_SUFFIX),
-                              *roots.flags()])
+        deleting = command("local_replica", "delete", tablet_id.removesuffix(TAIL_SUFFIX), *roots.flags())
         raise NoSpace("the replica may have the only copy of some rows, and setting its files aside needs "
                       f"{2 * size_bytes / MIB:.1f} MiB of free space", path=root,
-                      advice=f"free some space, or stop the server and give those rows up with `{command}`")
+                      advice=f"free some space, or stop the server and give those rows up with {deleting}")
     return root
 
 

@@ -31,7 +31,6 @@ from collections import deque
 from sys import get_asyncgen_hooks, set_asyncgen_hooks
 
 from kudu_storage.common.limits import RPC_NEGOTIATION_FRAME_BYTES_MAX
-from kudu_storage.common.listing import listed_names
 from kudu_storage.errors import BadFrame, InternalError, InvalidArgument, RpcError
 from kudu_storage.protos import message_class
 from kudu_storage.rpc.core import values

@@ -30,7 +30,6 @@ from kudu_storage._native.messages.rpc_frames import (
     size_bytes,
 )
 from kudu_storage.common.limits import RPC_SIDECARS_MAX
-from kudu_storage.common.listing import unlisted
 from kudu_storage.common.varint import encode_varint as _plain_varint
 from kudu_storage.errors import BadFrame, FrameTooLarge, InvalidArgument
 from kudu_storage.protos import pb
@@ -158,7 +157,6 @@ def encode_varint(value: int) -> bytes:
     return _plain_varint(value & 2**64 - 1)
 
 
-@unlisted("encoded")
 class Method:
     """A method of an RPC service, with its encoded request header field. Create it once and use it on any connection.
     """

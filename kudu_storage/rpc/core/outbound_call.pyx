@@ -18,11 +18,6 @@ cdef class Call(Outgoing):
     cdef readonly int64_t tick
     cdef object connection
 
-    _unlisted = ("buffers", "dropped", "ends_record", "size_bytes", "started", "tick")
-
-    def __dir__(self):
-        return listed_names(self)
-
     def cancel(self):
         """Stop waiting; `on_done` will not be called. False if it was already. The peer may still carry it out."""
         return self.connection.forget(self)

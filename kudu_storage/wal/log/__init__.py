@@ -27,7 +27,6 @@ from kudu_storage.background.blocking import close_in_thread, withdrawable
 from kudu_storage.background.openings import open_in_thread, wait_for_cancelled_openings
 from kudu_storage.common.backup_results import BackupResult, Progress
 from kudu_storage.common.limits import MIB
-from kudu_storage.common.listing import unlisted
 from kudu_storage.common.opid import OpId
 from kudu_storage.common.shortages import is_shortage
 from kudu_storage.common.sizes import whole_number
@@ -93,7 +92,6 @@ def _advising(directory: str) -> Iterator[None]:
         raise
 
 
-@unlisted("anchors")
 class Log(LogAppender):
     """A write-ahead log in Kudu's format, stored in one directory. Open or create one with `Log.open()`.
 
