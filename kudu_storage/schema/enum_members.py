@@ -8,10 +8,10 @@ M1  A recorded member keeps its value, and a recorded value goes to no other mem
     by an alias. A class may lack members, as an older release does, and its new ones are recorded.
 M2  An enum is found by its name, with its module if another in the field has that name too. One that was renamed is
     found by its members, or by being the column's own.
-M3  A comment has only 256 bytes. If the members do not fit, the oldest give way to their count and the sum of their
-    hashes, under the key "". A class must have all of these. An earlier count and sum admit the release before.
-M4  A member whose value is text is not recorded, since no other can come to have it by a shift. Digits are recorded,
-    because `auto()` numbers the members of a `(str, Enum)` with them.
+M3  A comment has only 256 bytes. If the members do not fit, those whose value spells their name are left out. Then the
+    oldest give way to their count and the sum of their hashes, under the key "". A class must have all of these. An
+    earlier count and sum admit the release before.
+M4  A write needs no record of a member whose value spells its name, since no other can come to have it by a shift.
 """
 import enum
 import hashlib
@@ -51,13 +51,12 @@ def _members_of(enums: Iterable[type[enum.Enum]], is_nested: bool) -> tuple[Memb
         if counts[name] > 1:
             seen[name := f"{cls.__module__}.{name}"] += 1
             names[cls] = name if seen[name] == 1 else f"{name} {seen[name]}"
-    return tuple(Member(names[cls], name, value, name != member.name, is_nested)
-                 for cls in names for name, member in cls.__members__.items()
-                 if _can_shift(value := _plain(member.value)) and not _is_combination(member))
+    return tuple(Member(names[cls], name, _plain(member.value), name != member.name, is_nested)
+                 for cls in names for name, member in cls.__members__.items() if not _is_combination(member))
 
 
-def _can_shift(value: Any) -> bool:
-    return not isinstance(value, str) or value.isdigit()
+def _spells_its_value(member: Member) -> bool:
+    return isinstance(member.value, str) and member.value.lower().replace("-", "_") == member.name.lower()
 
 
 def _plain(value: Any) -> Any:
@@ -77,9 +76,9 @@ def fields_with_enums(cls: Any) -> list[Field]:
 
 @lru_cache(maxsize=512)
 def check_members(cls: Any, name: str, column: str, comment: str) -> bool:
-    """Return whether a column's record has all members of a field. Raises InvalidArgument if they disagree."""
+    """Return whether a column's record has what a write needs (M4). Raises InvalidArgument if the field disagrees."""
     kind = next(field.type for field in fields_of(cls) if field.name == name)
-    return not _new_members(recorded_in(comment).enums or {}, members_within(kind), column)
+    return all(map(_spells_its_value, _new_members(recorded_in(comment).enums or {}, members_within(kind), column)))
 
 
 def check_value(column: ColumnSchema, value: Any, *, is_nested: bool = False) -> None:
@@ -110,6 +109,9 @@ def with_members(record: Enums, members: Sequence[Member], column: str, fits: Ca
         return record
     sums = record.setdefault(_SUMS, [[0, 0]])
     earlier = [one for one in members if not one.is_alias and one not in new and one.name in record.get(one.enum, ())]
+    for member in filter(_spells_its_value, earlier + new):
+        _remove(record, member)
+    earlier, new = ([one for one in part if not _spells_its_value(one)] for part in (earlier, new))
     earlier.sort(key=lambda one: list(record[one.enum]).index(one.name))
     for member in earlier + new:
         if fits(record):
@@ -117,18 +119,22 @@ def with_members(record: Enums, members: Sequence[Member], column: str, fits: Ca
         if member is next(iter(new), None):
             sums[1:] = [sums[0]]
         sums[0] = [sums[0][0] + 1, (sums[0][1] + _hash(member)) % _MODULUS]
-        del record[member.enum][member.name]
-        if not record[member.enum]:
-            del record[member.enum]
+        _remove(record, member)
     return record
+
+
+def _remove(record: Enums, member: Member) -> None:
+    record.get(member.enum, {}).pop(member.name, None)
+    if not record.get(member.enum):
+        record.pop(member.enum, None)
 
 
 def _new_members(record: Enums, members: Sequence[Member], column: str) -> list[Member]:
     """Return the members that the record lacks. Raises InvalidArgument (M1)."""
     members = _under_recorded_names(record, members)
     known = {name: values.copy() for name, values in record.items() if name != _SUMS}
-    if _SUMS in record and members:
-        unlisted = [one for one in members if one.name not in known.get(one.enum, ())]
+    if is_shortened := _SUMS in record and bool(members):
+        unlisted = [one for one in members if one.name not in known.get(one.enum, ()) and not _spells_its_value(one)]
         for one in _summed(unlisted, record[_SUMS], column):
             known.setdefault(one.enum, {})[one.name] = one.value
     new = []
@@ -139,7 +145,11 @@ def _new_members(record: Enums, members: Sequence[Member], column: str) -> list[
                 raise _refusal(column, member.name, values[member.name], member)
             continue
         owners = [name for name, value in values.items() if value == member.value]
+        if is_shortened and not owners and _spells_its_value(member):
+            continue
         own = {one.name: one.value for one in members if one.enum == member.enum}
+        if is_shortened and not owners:
+            owners = [name for name in own if _spells_its_value(member._replace(name=name))]
         if owners and member.value not in (own[name] for name in owners if name in own):
             raise _refusal(column, owners[-1], member.value, member, may_be_renamed=owners[-1] not in own)
         new.append(member)

@@ -122,6 +122,19 @@ def test_an_enum_of_any_size_grows_and_is_rolled_back(count):
         assert not is_accepted(first, release(changed))
 
 
+def test_a_code_of_text_goes_to_no_other_member():
+    first = release({"NEW": "N", "PAID": "P"}, enum.StrEnum)
+    assert is_accepted(first, release({"NEW": "N", "PENDING": "W", "PAID": "P"}, enum.StrEnum))
+    assert not is_accepted(first, release({"NEW": "N", "PENDING": "P", "PAID": "D"}, enum.StrEnum))
+
+
+def test_a_long_enum_whose_values_spell_their_names_may_change_freely_unless_it_swaps_them():
+    values = {f"COUNTRY_{number}": f"country_{number}" for number in range(250)}
+    first = release(values, enum.StrEnum)
+    assert is_accepted(first, release([*"ABCDEFGHIJ", *list(values)[::2]], enum.StrEnum), first)
+    assert not is_accepted(first, release(values | {"COUNTRY_1": "country_2", "COUNTRY_2": "country_1"}, enum.StrEnum))
+
+
 @pytest.mark.parametrize("modules", [("orders", "payments"), ("models", "models")])
 @pytest.mark.parametrize("comment", ["", "x" * 190], ids=["listed", "summed"])
 def test_two_enums_of_one_name_do_not_collide(modules, comment):
@@ -366,11 +379,12 @@ def test_a_transaction_refuses_an_object_until_its_members_are_recorded_as_advis
         require_recorded(users)
 
 
-def test_an_enum_of_text_needs_no_record(place):
+def test_only_members_that_spell_their_names_need_no_record(place):
     users = place.open(create=schema_of({"id": "int64 key", "role": "string"}))
     for cls in role("ADMIN GUEST", enum.StrEnum), role({"ADMIN": "a", "GUEST": "g"}):
+        assert place.open().schema.columns[1].comment == ""
         users.upsert(user(cls)(1, cls.GUEST))
-    assert place.open().schema.columns[1].comment == ""
+    assert '"GUEST":"g"' in place.open().schema.columns[1].comment
 
 
 @pytest.mark.parametrize("kind", [enum.Enum, enum.IntEnum])
