@@ -17,7 +17,7 @@ from kudu_storage.archive import opening
 from kudu_storage.archive.backing_up import store_backup
 from kudu_storage.archive.stored.files import Repository
 from kudu_storage.cli.main import root
-from kudu_storage.errors import CorruptionError, DiskError, InvalidArgument
+from kudu_storage.errors import CorruptionError, DiskError, InvalidArgument, LossNotAccepted
 
 pytestmark = pytest.mark.slow
 GUIDE = Path(__file__).resolve().parents[3] / "docs/recovery.md"
@@ -371,7 +371,7 @@ class Life:
 
     def __init__(self, service, *other_names):
         self.service, self.numbers, self.times, self.counter = service, [], [], itertools.count(1)
-        self.names, self.may_have_expired = ("shop", *other_names), 0
+        self.names, self.may_have_expired, self.has_clone = ("shop", *other_names), 0, False
         self.write()
         for name in self.names:
             assert not service.back_up(name=name).warnings
@@ -388,12 +388,16 @@ class Life:
 
     def restore(self):
         self.service.lose()
-        self.service.write(restore_if_missing=True)
+        try:
+            self.service.write(restore_if_missing=True)
+        except LossNotAccepted as refusal:
+            assert self.has_clone and "--take-over --accept-loss" in refusal.advice
+            self.service.restored("shop", take_over=True, accept_loss=True)
 
     def swap(self):
         """The service goes on while a restore is inspected, which then takes its place."""
         numbers = self.numbers
-        self.write(lambda: self.service.restored("inspected"))
+        self.write(lambda: self.service.restored("inspected", accept_loss=self.has_clone))
         self.service.lose()
         os.rename("inspected", "shop")
         self.numbers = numbers
@@ -403,6 +407,7 @@ class Life:
         shutil.rmtree("staging", ignore_errors=True)
         shutil.copytree("shop", "staging")
         self.service.at("staging").write(-1)
+        self.has_clone = True       # While only it is in use, a restore cannot know that it is not the service.
 
     def truncate(self):
         self.write()
@@ -418,13 +423,13 @@ class Life:
 
     def roll_back(self):
         self.service.lose()
-        self.service.restored("shop", name=self.names[-1])
+        self.service.restored("shop", name=self.names[-1], accept_loss=self.has_clone)
         self.write()
 
     def check(self):
         assert not self.service.problems()
         for name in self.names:
-            assert self.service.restored(name=name) == self.numbers, name
+            assert self.service.restored(name=name, accept_loss=self.has_clone) == self.numbers, name
             for place, (time, numbers) in enumerate(self.times):
                 try:
                     assert self.service.restored(name=name, at=time) == numbers, (name, place)

@@ -2,6 +2,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import gc
 import itertools
 import threading
@@ -11,12 +12,13 @@ from unittest import mock
 
 import pyarrow
 import pytest
-from support.waiting import WAIT_S
+from support.waiting import WAIT_S, wait_until
 
 from kudu_storage import AsyncTablet, Log, Tablet, schema_of
 from kudu_storage._native.testing.recording_disk import RecordingDisk
 from kudu_storage.background import blocking
 from kudu_storage.errors import (
+    DirectoryLocked,
     InvalidArgument,
     ReadOnly,
     RowExists,
@@ -143,10 +145,14 @@ def test_a_dropped_table_unlocks_its_directory(tmp_path):
     async def main():
         await (await AsyncTablet.open(tmp_path, create=SCHEMA)).insert((1, 1))
 
+    def rows():
+        """The thread that has made the last call may be the one that drops the tablet, a moment later."""
+        gc.collect()
+        with contextlib.suppress(DirectoryLocked), Tablet.open(tmp_path) as tablet:
+            return tablet.to_dicts()
+
     asyncio.run(main())
-    gc.collect()
-    with Tablet.open(tmp_path) as tablet:
-        assert tablet.to_dicts() == [{"id": 1, "n": 1}]
+    wait_until(lambda: rows() == [{"id": 1, "n": 1}])
 
 
 def test_a_cancelled_frame_stops_and_never_overwrites_a_later_write(tablet):

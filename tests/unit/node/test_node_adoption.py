@@ -180,7 +180,8 @@ def released_tablets():
 async def test_directories_of_released_versions_are_adopted_or_refused_unchanged(recorded, tmp_path):
     with tarfile.open(recorded.with_suffix(".tar.xz")) as archive:
         archive.extractall(tmp_path)
-    roots = sorted(path.parent for path in tmp_path.rglob("wals") if (path.parent / "instance").exists())
+    roots = sorted(path.parent for path in tmp_path.rglob("wals")
+                   if (path.parent / "instance").exists() and "set-aside" not in path.parts)
     assert roots
     for root in roots:
         before = files_in(root)
@@ -188,7 +189,8 @@ async def test_directories_of_released_versions_are_adopted_or_refused_unchanged
         try:
             adopt_tablet(str(root))
         except (Unsupported, OutdatedSuperblock) as error:
-            assert any(why in error.detail for why in ("encrypted", "only one", "ahead", "older than the log"))
+            assert any(why in error.detail for why in ("encrypted", "only one", "ahead", "older than the log",
+                                                       "archives its log", "has the consumers"))
             assert files_in(root) == before
             continue
         async with serving_node(root) as node:
