@@ -1,28 +1,21 @@
-"""Decodes a file's text to UTF-8 in chunks, whatever its encoding.
-
-A file that begins with ASCII may have any of the supported encodings, until its first byte above 7f. The words of the
-rest then determine which.
-"""
+"""Decodes a file's text to UTF-8 in chunks. Its encoding is the given one, that of its mark, or else UTF-8."""
 import codecs
 from collections.abc import Iterator
 from typing import Final
 
 from kudu_storage.errors import Choice, RowFileError
-from kudu_storage.row_files.encodings import Reading, examples, possible_readings, words_of
 from kudu_storage.row_files.source import FileSource, Pass
 
-ASCII: Final = "ascii"
 UTF_8: Final = "utf-8"
 _MARKS: Final = ((codecs.BOM_UTF8, UTF_8), (codecs.BOM_UTF32_LE, "utf-32-le"), (codecs.BOM_UTF32_BE, "utf-32-be"),
                  (codecs.BOM_UTF16_LE, "utf-16-le"), (codecs.BOM_UTF16_BE, "utf-16-be"))
-_SHOWN: Final = 4
+_WESTERN: Final = "Excel has saved it in a western language, or else the name of its encoding"
 
 
 class TextSource:
-    """The text of a file. Raises RowFileError if its encoding cannot be determined.
+    """The text of a file. Raises RowFileError if it begins in another encoding.
 
     Attributes:
-        encoding: The encoding, which is "ascii" until a byte shows otherwise.
         has_mark: Whether the file starts with a byte-order mark.
         head: The first MiB as UTF-8.
     """
@@ -38,7 +31,9 @@ class TextSource:
                                path=source.path, option="encoding", choices=[Choice(marked)])
         self._mark_bytes = len(mark)
         self.has_mark = bool(mark)
-        self.encoding = marked or (codecs.lookup(encoding).name if encoding else _by_zeros(source.head) or ASCII)
+        self.encoding = marked or (codecs.lookup(encoding).name if encoding else UTF_8)
+        if self.encoding == UTF_8:
+            self._require_utf8_head()
         self.head = next(self.pieces(None), b"")
 
     @property
@@ -63,9 +58,7 @@ class TextSource:
         for piece in reading or (self._source.head,):
             if left_out:
                 piece, left_out = piece[left_out:], 0
-            if self.encoding == ASCII and not piece.isascii():
-                self.encoding = self._detect_encoding(piece, at_bytes, reading)
-            if self.encoding in (ASCII, UTF_8):
+            if self.encoding == UTF_8:
                 yield piece                 # the reader of rows looks whether it is UTF-8: it knows the line
             else:
                 if decoder is None:
@@ -85,36 +78,17 @@ class TextSource:
                                path=self._source.path, line=self._line_at(start), option="encoding",
                                advice="another value for the option encoding") from None
 
-    # -- which encoding --------------------------------------------------------------------------------------------
-    def _detect_encoding(self, piece: bytes, at_bytes: int, reading: Pass | None) -> str:
-        """Detect the encoding from the first non-ASCII piece, and from the rest of the file if that is not UTF-8."""
-        if _is_utf8(piece):
-            return UTF_8                    # the row reader reports invalid bytes in it, with their line
-        words = words_of(piece)
-        if self._source.is_regular:
-            words |= self._words_with_other_letters(piece)
-        readings = possible_readings(words)
-        if len(readings) == 1:
-            return readings[0].encoding
-        raise self._ask(piece, at_bytes, readings)
-
-    def _words_with_other_letters(self, piece: bytes) -> set[bytes]:
-        """Collect non-ASCII words from the entire file, skipping pieces that have no new byte value."""
-        words: set[bytes] = set()
-        known = bytes({*range(128), *piece})
-        for more in self._source.start():
-            if more.translate(None, known):
-                words |= words_of(more)
-                known = bytes({*known, *more})
-        return words
-
-    def _ask(self, piece: bytes, at_bytes: int, readings: list[Reading]) -> RowFileError:
-        word = min(words_of(piece), key=lambda word: (piece.index(word), word))
-        readings = (readings or examples(word))[:_SHOWN]
-        return RowFileError(f"the text is not UTF-8, and its encoding cannot be detected from words such as {word!r}",
-                            path=self._source.path, line=self._line_at(at_bytes + piece.index(word)), option="encoding",
-                            choices=[Choice(reading.encoding,
-                                            f"the text should read {reading.word!r}") for reading in readings])
+    def _require_utf8_head(self) -> None:
+        """A bad byte after valid characters is only its row's error. UTF-16 without a mark is valid, but has zeros."""
+        head = self._source.head[self._mark_bytes:]
+        try:
+            codecs.getincrementaldecoder(UTF_8)().decode(head)
+            place = head.find(0, 0, 2)
+        except UnicodeDecodeError as error:
+            place = error.start if head[:error.start].isascii() else head.find(0, 0, 2)
+        if place >= 0:
+            raise RowFileError("the text is not UTF-8", path=self._source.path, line=self._line_at(place),
+                               option="encoding", choices=[Choice("windows-1252", _WESTERN)])
 
     def _line_at(self, place: int) -> int | None:
         """The line of a byte, counted anew; None for a pipe."""
@@ -137,21 +111,3 @@ def _agree(given: str, marked: str) -> bool:
     """utf-16 agrees with the marks of both orders."""
     name = codecs.lookup(given).name
     return name == marked or marked.startswith(name + "-") or (marked == UTF_8 and name == "utf-8-sig")
-
-
-def _by_zeros(head: bytes) -> str:
-    """UTF-16 without a mark: every other byte of its ASCII is zero."""
-    start = head[:4096]
-    half = len(start) // 2
-    if half and start[1::2].count(0) > half // 2 > start[::2].count(0):
-        return "utf-16-le"
-    return "utf-16-be" if half and start[::2].count(0) > half // 2 > start[1::2].count(0) else ""
-
-
-def _is_utf8(piece: bytes) -> bool:
-    """Whether the piece is UTF-8. A truncated last character counts, as does an invalid one after valid ones."""
-    try:
-        codecs.getincrementaldecoder(UTF_8)().decode(piece)
-    except UnicodeDecodeError as error:
-        return not piece[:error.start].isascii()
-    return True

@@ -34,7 +34,7 @@ def check(directory: Path, tmp_path: Path, content: str, *options: str) -> Resul
 def test_the_detected_format_and_the_first_errors_are_shown(directory: Path, tmp_path: Path) -> None:
     result = check(directory, tmp_path, "ID;day;weight\n1;31.12.2026;1,5\nx;;\n3;;2\n4;;z\n")
     assert result.output.replace(f"{tmp_path}/", "") == (
-        "CSV, ascii, fields separated by ;, header in line 1\n  id INT64 from 'ID'\n"
+        "CSV, utf-8, fields separated by ;, header in line 1\n  id INT64 from 'ID'\n"
         "  day DATE: day first, by '31.12.2026' in line 2\n  weight DOUBLE: decimal comma, by '1,5' in line 2\n"
         "not in the file: name\nrows.csv line 3: column 'id' (INT64): 'x' is not a number\n"
         "rows.csv line 5: column 'weight' (DOUBLE): 'z' is not a number\n2 rows can be written\n")

@@ -107,8 +107,6 @@ SAME: dict[str, tuple[str | bytes, str]] = {
     "as it is": (CLEAN, "rows.csv"),
     "a byte-order mark": (CLEAN.encode("utf-8-sig"), "rows.csv"),
     "Excel's Unicode text": (with_separator("\t").replace("\n", "\r\n").encode("utf-16"), "rows.txt"),
-    "UTF-16 without a mark": (CLEAN.encode("utf-16-be"), "rows.csv"),
-    "Windows-1252": (CLEAN.encode("cp1252"), "rows.csv"),
     "semicolons, decimal commas, points between thousands": (german(), "rows.csv"),
     "tabs": (with_separator("\t"), "rows.tsv"),
     "bars": (with_separator("|"), "rows.txt"),
@@ -170,11 +168,9 @@ REFUSED: dict[str, tuple[str | bytes, str, str]] = {
     "both decimal marks": ("id;weight\n1;1,5\n2;1.5\n", "rows.csv",
                            "'1.5' in line 3 and '1,5' in line 2 are in different formats"),
     "an encoding": ("id,name\n1,İzmir\n".encode("cp1254"), "rows.csv",
-                    "line 2: the text is not UTF-8, and its encoding cannot be detected from words such as "
-                    "b'\\xddzmir'; "
-                    "try: "
-                    "encoding='windows-1252' if the text should read 'Ýzmir', "
-                    "or encoding='windows-1254' if the text should read 'İzmir'"),
+                    "line 2: the text is not UTF-8; try: encoding='windows-1252' if"),
+    "a header's encoding": ("id,größe\n1,2\n".encode("cp1252"), "rows.csv", "line 1: the text is not UTF-8; try: enc"),
+    "UTF-16 without a mark": ("id\n1\n".encode("utf-16-be"), "rows.csv", "line 1: the text is not UTF-8; try: encoding"),
     "a damaged character": ("id,name\n1,Müller\n".encode() + b"2,M\xfcller\n", "rows.csv",
                             "line 3: b'\\xfc' is not UTF-8, although the text before"),
     "short years": ("id,joined\n1,31/12/26\n", "rows.csv", "century=1950 if years are from 1950 to 2049"),

@@ -67,12 +67,13 @@ def test_a_late_ambiguity_is_resolved_by_later_rows_or_reported(saved: Callable[
 
 
 @pytest.mark.slow
-def test_a_late_byte_determines_the_encoding(saved: Callable[[str | bytes], Path]) -> None:
-    with open_rows(saved(lines("plain letters", "Müller").encode("cp1252")), table(("v", kudu.string))) as rows:
-        assert rows.form.encoding == "ascii" and values(rows)[-1] == "Müller"
-    with open_rows(saved(lines("plain letters", "İstanbul").encode("cp1254")), table(("v", kudu.string))) as rows, \
-            pytest.raises(RowFileError, match=r"rows\.csv line 100002: the text is not UTF-8"):
+def test_a_late_byte_of_another_encoding_names_the_option(saved: Callable[[str | bytes], Path]) -> None:
+    path = saved(lines("plain letters", "Müller").encode("cp1252"))
+    with open_rows(path, table(("v", kudu.string))) as rows, \
+            pytest.raises(RowFileError, match=r"rows\.csv line 100002: .* is not UTF-8.*the option encoding"):
         values(rows)
+    with open_rows(path, table(("v", kudu.string)), encoding="cp1252") as rows:
+        assert values(rows)[-1] == "Müller"
 
 
 def test_a_name_that_comes_late_in_json_is_a_column_of_all_rows(tmp_path: Path) -> None:
