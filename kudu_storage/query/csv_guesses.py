@@ -1,7 +1,8 @@
 """Keeps a statement from storing DuckDB's guesses about a CSV file.
 
 G1  A guess that leaves out a line or changes a value fails the statement, and the error names the option for it.
-G2  A column that is only stored is read as text, and converted by the table's column.
+G2  A column that is only stored is read as text, and converted by the table's column. So is one that is compared with
+    a table's text, which DuckDB would otherwise cast to its guess.
 G3  Any other column has DuckDB's type, and is refused if that type changes one of its values.
 G4  A first line is a header only if the statement says so, needs its names, or could not store it as a row.
 """
@@ -26,6 +27,7 @@ from kudu_storage.query.file_types import (
     csv_reads_in,
     list_of,
     may_read_text_file,
+    names_compared_with,
     names_in,
     printed_names,
     struct_of,
@@ -42,7 +44,8 @@ _WORD: Final = re.compile(r"(?!(null|nil|none|missing|unknown|undefined|n[./]?[a
                           r"[^\W\d].*")
 _TRUTHS: Final = frozenset({"true", "false", "t", "f", "yes", "no", "y", "n", "on", "off"})
 _TEXT_TYPES: Final = ("STRING", "VARCHAR", "BINARY")
-_IN_PYTHON: Final = {**METHOD_ARGUMENTS, "true": "True", "false": "False", "''''": '"\'"'}
+_IN_PYTHON: Final = {**METHOD_ARGUMENTS, "true": "True", "false": "False", "''''": '"\'"',
+                     "'\\'": repr("\\")}
 _REJECTS: Final = frozenset({"ignore_errors", "store_rejects", "rejects_table"})
 _FORMAT_OPTIONS: Final = {"DATE": "dateformat", "TIMESTAMP": "timestampformat"}
 _NUMBER_OPTIONS: Final = {"BIGINT": {"thousands"}, "DOUBLE": {"thousands", "decimal_separator"}}
@@ -90,7 +93,8 @@ def without_guesses(connection: SqlConnection, statement: SqlStatement, text: st
     words = {fold(token.text) for token in script_of(text).statements[0].tokens}
     compared = [column for name, schema in schemas.items() for column in schema
                 if name in query.references and fold(column.name) in words]
-    reads = CsvReads(fetch, names, computed_names(root) if root else None, printed_names(root or {}), stored,
+    texts = names_compared_with(root or {}, {fold(one.name) for one in compared if one.type.name in _TEXT_TYPES})
+    reads = CsvReads(fetch, names, computed_names(root) if root else None, printed_names(root or {}), texts, stored,
                      [column.type.name for column in {one.name: one for one in (*compared, *(stored or ()))}.values()],
                      set().union(*columns.values()), copies, database.may_spill)
     if root is None:        # A PIVOT has no tree.
@@ -123,6 +127,7 @@ class CsvReads:
         names: The names in the statement's query.
         computed: The result of computed_names().
         printed: The result of printed_names().
+        texts: The folded names of the columns that it compares with a table's text.
         stored: The columns that the statement writes. A new table has none yet.
         kinds: The types of those, and of the columns that it reads from Kudu's tables.
         columns: The folded names of all columns of its Kudu tables.
@@ -133,6 +138,7 @@ class CsvReads:
     names: ColumnNames
     computed: Collection[str] | None
     printed: Collection[str]
+    texts: Collection[str]
     stored: Collection[ColumnSchema] | None
     kinds: Sequence[str]
     columns: Collection[str]
@@ -173,7 +179,7 @@ class CsvReads:
                 self._check_values(file, file.types)
         except InvalidArgument as error:
             if read.is_method and error.advice:
-                error.advice = re.sub(r"\w+|''''", lambda word: _IN_PYTHON.get(word[0], word[0]), error.advice)
+                error.advice = re.sub(r"\w+|''''|'\\'", lambda word: _IN_PYTHON.get(word[0], word[0]), error.advice)
             raise
 
     def _rows(self, query: str) -> list[Any]:
@@ -219,8 +225,8 @@ class CsvReads:
     def _lines(self, file: _File) -> str:
         decoding = {name: value for name, value in file.read.options.items() if name in ("encoding", "compression")}
         return FileRead("read_csv", literal(file.path), {
-            **decoding, "columns": "{line: 'VARCHAR'}", "delim": "chr(1)", "quote": "''", "header": "false",
-            "auto_detect": "false", "strict_mode": "false"}).sql()
+            **decoding, "columns": "{line: 'VARCHAR'}", "delim": "chr(1)", "quote": "''", "escape": "''",
+            "header": "false", "auto_detect": "false", "strict_mode": "false"}).sql()
 
     def _is_empty(self, file: _File) -> bool:
         return len(file.types) == 1 and self._rows(
@@ -236,6 +242,8 @@ class CsvReads:
             yield "comment", f"{dialect['comment']} begins a comment in {path}, up to the end of its line", "''"
         if dialect["quote"] == literal("'"):
             yield "quote", f"the apostrophes in {path} are quotes, and no part of its values", "'\"'"
+        if dialect["escape"] == literal("\\"):
+            yield "escape", f"the backslashes in {path} are escapes, and no part of its values", "'\"'"
         if len(file.types) == 1 and (mark := re.match(r'[^"]*?([,;|\t])', lines[-1])):
             yield "delim", f"{path} has only one column, because its lines differ in their fields", literal(mark[1])
         for other in ";\t" if delimiter == "," and len(file.types) > 1 else "":
@@ -246,6 +254,8 @@ class CsvReads:
                 and not self._is_header(file, _cells(lines[-1], delimiter)):
             yield "header", f"the line {lines[-1]!r:.80} of {path} is a header, and no row", (
                 "false, or skip if it is a title")
+        if dialect["header"] == "false" and {*_cells(lines[-1], delimiter)} <= {*self.columns}:
+            yield "header", f"the line {lines[-1]!r:.80} of {path} is a row, although it names columns", "true"
 
     def _is_header(self, file: _File, cells: list[str]) -> bool:
         """Whether the first line is certain to be no row (G4)."""
@@ -273,7 +283,7 @@ class CsvReads:
 
     def _needs_type(self, file: _File, name: str) -> bool:
         options, kind = file.read.options.keys(), file.types[name]
-        if self._is_chosen(file, name) or kind == "VARCHAR" or "all_varchar" in options:
+        if self._is_chosen(file, name) or kind == "VARCHAR" or "all_varchar" in options or fold(name) in self.texts:
             return self._is_chosen(file, name)
         if self.stored is None or self.computed is None or fold(name) in self.computed or options & _REJECTS:
             return True
@@ -311,8 +321,8 @@ class CsvReads:
         if is_chosen:
             return
         advice = f"types = {struct_of({name: kind})} in read_csv() to accept that, or else a type that keeps them"
-        if fold(name) in self.printed and kind in ("BIGINT", "DOUBLE", "BOOLEAN"):
-            yield f"min({{0}}) FILTER (trim({{0}}) <> TRY_CAST({{0}} AS {kind})::VARCHAR)", (
+        if fold(name) in self.printed and kind != "VARCHAR" and option not in options:
+            yield f"min({{0}}) FILTER (trim({{0}}) IS DISTINCT FROM TRY_CAST({{0}} AS {kind})::VARCHAR)", (
                 f"the type {kind}, which is printed differently,"), advice.replace("a type that keeps them", "VARCHAR")
         guess = f"the type {kind}, which loses digits,"
         if kind.startswith("TIMESTAMP"):

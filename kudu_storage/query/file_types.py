@@ -184,6 +184,20 @@ def printed_names(root: Node) -> set[str]:
     return {fold(node["column_names"][-1]) for node in operands if "column_names" in node}
 
 
+def names_compared_with(root: Node, columns: Collection[str]) -> set[str]:
+    """Return the folded names of the columns that a query compares directly with one of these."""
+    names = set()
+    for node in nodes_in(root):
+        names |= {fold(name) for name in node.get("using_columns", ()) if fold(name) in columns}
+        sides = [node["left"], node["right"]] if node.get("class") == "COMPARISON" else \
+            [node["child"], *node["subquery"]["node"].get("select_list", ())] if node.get("subquery_type") == "ANY" \
+            else []
+        pair = [fold(side["column_names"][-1]) for side in sides if "column_names" in side]
+        if len(pair) == len(sides) == 2 and any(name in columns for name in pair):
+            names.update(pair)
+    return names
+
+
 def computed_names(root: Node) -> set[str] | None:
     """Return the folded names of the columns that a query does more with than return. None means that any may be."""
     nodes = list(nodes_in(root))

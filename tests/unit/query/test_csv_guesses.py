@@ -25,6 +25,7 @@ GUESSES = [
     ("s", "id,s\n1,x\n#2\n3,Flat #4\n4,y\n", "comment = '#'", [("1", "x"), ("3", "Flat "), ("4", "y")]),
     ("s", "Title\n\nid,s\n1,x\n", "skip = 2", [("1", "x")]),
     ("s", "id,s\n1,'t Hooft\n2,James'\n", "quote = ''''", [("1", "t Hooft\n2,James")]),
+    ("s", 'id,s\n1,"a \\"b\\""\n', "escape = '\\'", [("1", 'a "b"')]),
     ("s", "a,x\nb,y\n", "header = true", [("b", "y")]),
     ("i", "1,x\n2,3\n", "header = true", [("2", 3)]),
     ("day", "id,day\n1,03/04/2026\n", "dateformat = '%d/%m/%Y'", [("1", date(2026, 4, 3))]),
@@ -116,6 +117,33 @@ def test_a_first_line_that_may_be_a_row_is_not_dropped(load, column, text, query
     "create temp table whole as from 'f.csv'; insert into t (id, s) select code, label from whole"])
 def test_a_header_whose_names_the_statement_needs_is_not_in_doubt(load, statement):
     assert load("s", "code,label,note\na,x,y\n", statement) == [("a", "x")]
+
+
+@pytest.mark.parametrize("text", ['"id","s"\n"a","x"\n', '"id","s"\r\n"a",x\r\n', '"id";"s"\n"a";"x"\n'])
+def test_a_quoted_header_needs_no_option(load, text):
+    assert load("s", text, "insert into t (id, s) from 'f.csv'") == [("a", "x")]
+
+
+@pytest.mark.parametrize("deletion", [
+    "using 'f.csv' f where f.code = t.id", "where id in (select code from 'f.csv')",
+    "where exists (from 'f.csv' where id = code)"])
+def test_a_column_that_is_compared_with_text_is_text(load, deletion):
+    statement = f"insert into t (id) values ('1.1'), ('1.10'), ('007'), ('7'); delete from t {deletion}"
+    assert load("s", "code\n1.10\n7\n", statement) == [("007", None), ("1.1", None)]
+
+
+def test_a_date_that_becomes_other_text_is_refused(load):
+    with pytest.raises(InvalidArgument, match="DATE, which is printed differently"):
+        load("s", "id,s\na,24/03/2024\n", "insert into t (id, s) select id, s::varchar from 'f.csv'")
+
+
+def test_a_header_of_numbers_is_not_stored(tmp_path):
+    (path := tmp_path / "f.csv").write_text("country,2023\nNO,5\nSE,7\n")
+    with Tablet.create(tmp_path / "t", schema_of({"country": "string key", "2023": "int64"}), table_name="t") as years:
+        with pytest.raises(InvalidArgument, match=r"is a row, although it names columns.*otherwise header = true"):
+            years.sql(f"insert into t from '{path}'", writable=True)
+        years.sql(f"insert into t from read_csv('{path}', header = true)", writable=True)
+        assert years.to_dicts() == [{"country": "NO", "2023": 5}, {"country": "SE", "2023": 7}]
 
 
 @pytest.mark.parametrize("empty", ["a.csv", "z.csv"])

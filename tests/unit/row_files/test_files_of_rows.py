@@ -170,7 +170,7 @@ REFUSED: dict[str, tuple[str | bytes, str, str]] = {
     "an encoding": ("id,name\n1,İzmir\n".encode("cp1254"), "rows.csv",
                     "line 2: the text is not UTF-8; try: encoding='windows-1252' if"),
     "a header's encoding": ("id,größe\n1,2\n".encode("cp1252"), "rows.csv", "line 1: the text is not UTF-8; try: enc"),
-    "UTF-16 without a mark": ("id\n1\n".encode("utf-16-be"), "rows.csv", "line 1: the text is not UTF-8; try: encoding"),
+    "UTF-16 without a mark": ("id\n1\n".encode("utf-16-be"), "rows.csv", "line 1: the text is not UTF-8; try: enc"),
     "a damaged character": ("id,name\n1,Müller\n".encode() + b"2,M\xfcller\n", "rows.csv",
                             "line 3: b'\\xfc' is not UTF-8, although the text before"),
     "short years": ("id,joined\n1,31/12/26\n", "rows.csv", "century=1950 if years are from 1950 to 2049"),
