@@ -12,6 +12,7 @@ from kudu_storage.client.partitioning import RangePartition
 from kudu_storage.client.schema import ColumnSpec, KuduType
 from kudu_storage.errors import KuduInvalidArgument, KuduNotFound, KuduNotSupported
 from kudu_storage.protos import pb
+from kudu_storage.schema.declarations import new_comment
 from kudu_storage.schema.partial_row import PartialRow, Record
 from kudu_storage.schema.raw_cells import default_cell_of
 from kudu_storage.schema.rules import COMPRESSIONS, ENCODINGS
@@ -103,7 +104,7 @@ class ChangedColumn(ColumnSpec):
         if "block_size" in changed:
             delta.block_size = self._block_size
         if "comment" in changed:
-            delta.new_comment = self._comment
+            delta.new_comment = new_comment(columns[name], self._comment) if name in columns else self._comment
         if "immutable" in changed:
             delta.immutable = self._immutable
 

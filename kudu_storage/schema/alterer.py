@@ -18,6 +18,7 @@ from typing import Any
 from kudu_storage.common.limits import COLUMN_ID_MAX
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.schema.builder import ColumnSpec, check_encoding, column_spec, named_setting
+from kudu_storage.schema.declarations import new_comment
 from kudu_storage.schema.raw_cells import default_cell_of
 from kudu_storage.schema.rules import (
     COLUMN_COUNT_DEFAULT_MAX,
@@ -79,9 +80,13 @@ class ColumnChange:
         return self._with(lambda column: replace(column, cfile_block_size=block_size))
 
     def comment(self, comment: str) -> ColumnChange:
-        """Set the column's comment."""
+        """Set the column's comment. It keeps the record of a class at its end, unless it is empty."""
+        def commented(column: ColumnSchema) -> ColumnSchema:
+            check_comment(self._name, whole := new_comment(column, comment))
+            return replace(column, comment=whole)
+
         check_comment(self._name, comment)
-        return self._with(lambda column: replace(column, comment=comment))
+        return self._with(commented)
 
     def immutable(self, is_immutable: bool = True) -> ColumnChange:
         """Make the column immutable: an insert sets it, and updates of it are rejected."""

@@ -87,6 +87,12 @@ def comment_with(column: ColumnSchema, declaration: Declaration) -> str:
         json.dumps({"fields": declaration.names} | holds, ensure_ascii=False) if declaration.names else "")))
 
 
+def new_comment(column: ColumnSchema, comment: str) -> str:
+    """Return the comment with the column's record, unless it is empty or has its own."""
+    record = column.comment.removeprefix(without_record(column.comment)).lstrip()
+    return f"{comment} {record}" if comment and record and without_record(comment) == comment else comment
+
+
 def position_of_field(schema: Schema, name: str) -> int | None:
     """Return the position of the column that has this name, or else of the one that has held a field of this name."""
     if (position := schema.find(name)) is not None:

@@ -379,6 +379,16 @@ def test_a_transaction_refuses_an_object_until_its_members_are_recorded_as_advis
         require_recorded(users)
 
 
+def test_a_new_comment_keeps_the_record(place):
+    place.open(create=schema_of(User, "id")).insert(User(1, Role.GUEST))
+    alterer = place.alterer()
+    alterer.alter_column("role").comment("The role.")
+    alterer.alter()
+    users = place.open()
+    assert users.schema.columns[1].comment.startswith('The role. {"enums"')
+    require_recorded(users)
+
+
 def test_only_members_that_spell_their_names_need_no_record(place):
     users = place.open(create=schema_of({"id": "int64 key", "role": "string"}))
     for cls in role("ADMIN GUEST", enum.StrEnum), role({"ADMIN": "a", "GUEST": "g"}):

@@ -219,6 +219,7 @@ def test_a_comment_without_room_for_the_record_is_refused_until_it_is_shortened(
         alterer.alter()
 
     place.start(FIRST)
+    set_comment("")
     set_comment("x" * 250)
     refusal(place, FIRST, "the comment of column 'tel' has no room")
     set_comment("x" * 200)
