@@ -76,11 +76,25 @@ class RowWriter:
             again, [column.name for column in query.read], names_pipe(statement, values),
             has_macro or not statement.words.isdisjoint(_COMPARING_WORDS),
             cache(lambda: () if has_macro else free_places(query, definitions.tree_of(query.text) or {}))))
-        with self._rows(parsed, target, query, values, checked.evaluation) as rows:
-            row_count = self._deliver(parsed, target, checked.write, query, *rows)
-        if checked.failure is not None:
-            raise checked.failure
+        with self._at_one_time():
+            with self._rows(parsed, target, query, values, checked.evaluation) as rows:
+                row_count = self._deliver(parsed, target, checked.write, query, *rows)
+            if checked.failure is not None:
+                raise checked.failure
         return row_count
+
+    @contextmanager
+    def _at_one_time(self) -> Iterator[None]:
+        """Give all evaluations of a statement the same `now()`, which is the beginning of DuckDB's transaction."""
+        duckdbs = self._connection._connection
+        duckdbs.begin()
+        try:
+            yield
+        except BaseException:
+            duckdbs.rollback()
+            self._connection._end_transaction()
+            raise
+        duckdbs.commit()
 
     @contextmanager
     def _rows(self, parsed: Insert | Change, target: Target, query: RowQuery, values: Mapping[str, object],

@@ -270,6 +270,22 @@ def test_a_scan_that_opens_late_misses_the_rows_of_its_statement(create, verb):
     create.run("RESET threads; SELECT 1")
 
 
+def test_a_retry_has_the_clock_of_its_statement(create, monkeypatch):
+    table = create(rows=[(key, 0, None) for key in range(3)])
+    before_requests(monkeypatch, lambda: table.increment(0, {"n": 1}))
+    assert create.run("UPSERT INTO {t} SELECT id, n + 10, coalesce(owner, now()::VARCHAR) FROM {t}") == 3
+    assert [n for _, n, _ in rows_of(table)] == [11, 10, 10] and len({owner for *_, owner in rows_of(table)}) == 1
+
+
+@pytest.mark.parametrize("create", ["cluster"], indirect=True)
+def test_a_connection_keeps_its_tables_after_a_failed_statement(create, client, duckdb):
+    table = create(rows=[(0, 0, None)])
+    with client.duckdb(writable=True) as connection:
+        with pytest.raises(duckdb.Error, match="mistake"):
+            connection.execute(f"UPDATE {table.name} SET n = error('mistake')")
+        assert connection.execute(f"UPDATE {table.name} SET n = n + 1").rowcount == 1
+
+
 def test_an_upsert_expects_only_the_columns_that_it_has_read(create, monkeypatch):
     table = create(rows=[(key, key, None) for key in range(3)])
     before_requests(monkeypatch, *[lambda: table.update({"id": 0, "owner": str(next(NUMBERS))})] * 100)
