@@ -4,6 +4,7 @@ DuckDB pushes projections and filters only into an instance of a class of its ow
 DuckDB to derive from that class. So once DuckDB is imported, a table's `__class__` names a subclass of both, as that of
 a proxy does. isinstance() honours it, and type() is unchanged.
 """
+from abc import ABCMeta
 from typing import TYPE_CHECKING, Any
 from weakref import WeakKeyDictionary
 
@@ -21,8 +22,16 @@ lazy from kudu_storage.query.source import Source
 _snapshots: WeakKeyDictionary[object, Snapshots] = WeakKeyDictionary()
 
 
-class Scannable:
+class _WithoutDuckDbMembers(ABCMeta):
+    def __dir__(cls) -> set[str]:
+        return set(super().__dir__()).difference(PROTOCOL_METHODS, PROTOCOL_FIELDS)
+
+
+class Scannable(metaclass=_WithoutDuckDbMembers):
     """Rows that DuckDB, polars and pyarrow can read with push-down."""
+
+    def __dir__(self) -> set[str]:
+        return set(super().__dir__()).difference(PROTOCOL_METHODS, PROTOCOL_FIELDS)
 
     def _scan_source(self) -> Source:
         raise NotImplementedError

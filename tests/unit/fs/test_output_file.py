@@ -103,7 +103,7 @@ def test_no_file_that_a_log_or_tablet_has_written_is_replaced(options: dict[str,
 def test_an_unwritable_path_is_detected_before_the_work(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with pytest.raises(InvalidArgument, match="the output path is a directory"):
         require_writable(tmp_path)
-    with pytest.raises(NotFound, match="file's directory does not exist; try: mkdir -p"):
+    with pytest.raises(NotFound, match="file's directory does not exist; try: `mkdir -p"):
         require_writable(tmp_path / "none" / "rows.csv")
     with pytest.raises(DiskError, match="File name too long"):
         require_writable(tmp_path / ("x" * 300))
