@@ -7,9 +7,9 @@
  G1  Each operation that apply() accepted has one outcome: it was applied, its error is in get_pending_errors(), or
      discard() dropped it. The operations of a flush that Ctrl-C interrupted have an error.
  G2  At most `max_num` buffers exist: apply() waits for the response to one before it starts another.
- G3  Buffered operations are written when the client is closed or the process exits, but not those of a manual session
-     that an exception has left, or that was dropped, perhaps by an exception. A dropped one, and a failure that no call
-     has raised, fail the client's close(), or else the exit.
+ G3  Closing the client writes the buffered operations, unless an exception has left their manual session. A manual
+     session that is dropped, or outlives the program, writes nothing: its batch may be unfinished, or older than
+     other writes. That, and a failure that no call has raised, fail the client's close(), or else the exit.
  G4  A table's batches are written one after the other, so operations on a row keep their order. (Kudu's clients promise
      that only within one batch.) In the mode `sync`, that holds for the calls of each thread.
  G5  flush() returns when all earlier operations have their outcomes, whichever thread applied or sent them.
@@ -26,8 +26,6 @@ import logging
 import os
 import sys
 import threading
-import weakref
-from collections import Counter
 from concurrent.futures import Future
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, Self
@@ -50,12 +48,13 @@ from kudu_storage.errors import (
     RowError,
     RowErrors,
 )
-from kudu_storage.process.forks import after_fork_in_child, process_lock
-from kudu_storage.process.process_end import at_process_end, ends_by_exception, fail_exit, is_clean_exit
+from kudu_storage.process.forks import process_lock
+from kudu_storage.process.process_end import at_process_end, fail_exit, is_clean_exit
 from kudu_storage.process.weak_members import WeakMembers
 from kudu_storage.schema.row_values import UNSET
 from kudu_storage.table.atomic_batch import not_atomic
 from kudu_storage.table.conditions import values_of
+from kudu_storage.table.dropped_sessions import note_dropped, take_dropped
 from kudu_storage.table.methods import ERROR_LIMIT
 from kudu_storage.table.operations import FlushMode
 from kudu_storage.table.outcomes import error_of_row
@@ -152,8 +151,8 @@ class Session:
     In the flush mode "manual", operations are buffered until flush(). In "sync", apply() writes each operation before
     it returns. In "background", the session flushes by itself as the buffer fills or time passes.
 
-    A session that is not atomic is flushed when it is garbage-collected, and when the program or a `multiprocessing`
-    worker exits. If an exception ends the program, a manual session only logs the number of its unsent operations.
+    A background session is also flushed when it is garbage-collected, and when the program or a `multiprocessing`
+    worker exits. A manual one then writes nothing, and fails the client's close() or the exit.
     """
 
     def __init__(self, client: Client, flush_mode: str | int = "manual", timeout_ms: int = 5000, *,
@@ -357,20 +356,19 @@ class Session:
         return True
 
     def _drop_unsent(self) -> int:
+        """Return the number of operations whose loss the program does not expect, as it does after an exception."""
         if count := self.discard() if self._pid == os.getpid() else 0:
             _log.warning("%d operations of a session were never flushed, and are not written", count)
-        return count
+        return 0 if self._is_atomic or self._is_abandoned else count
 
     @finalizer
     def __del__(self) -> None:
         if not hasattr(self, "_is_abandoned") or sys.is_finalizing():
             return
         try:
-            is_awaiting_flush = self._mode == "manual" and not (self._is_atomic or self._is_abandoned)
-            if is_awaiting_flush and (count := self._drop_unsent()):
-                _dropped[weakref.ref(self._client)] += count
+            if self._mode == "manual":
+                note_dropped(self._client, self._drop_unsent())
             self._write_unobserved()
-            self._drop_unsent()
         except CalledWithin:        # The garbage collector is running within the client's event loop.
             with uninterrupted, self._lock:
                 self._send()
@@ -573,13 +571,11 @@ if TYPE_CHECKING:
 _sessions: WeakMembers[Session] = WeakMembers()
 # By each session's id(): its client, which a garbage cycle would otherwise close first, or itself once it was dropped.
 _kept: dict[int, object] = {}
-_dropped: Counter[weakref.ref[Client]] = Counter()      # operations of manual sessions (G3)
-after_fork_in_child(_dropped.clear)
 
 
 def dropped_error(client: Client) -> ClusterError | None:
     """Take the error for the client's manual sessions that were dropped without a flush, if there were any."""
-    if not (count := _dropped.pop(weakref.ref(client), 0)):
+    if not (count := take_dropped(client)):
         return None
     return statuses.cluster_error(statuses.INCOMPLETE, f"{count} operations of sessions that were not flushed are not "
                                   "written", advice="flush() or discard() a session before you drop it")
@@ -587,18 +583,15 @@ def dropped_error(client: Client) -> ClusterError | None:
 
 def _drain_sessions() -> None:
     for session in _sessions:
-        session._is_abandoned |= ends_by_exception()
-        session._write_unobserved()
+        if session._mode != "manual":
+            session._write_unobserved()
 
 
 def _end_sessions() -> None:
     for session in _sessions:
-        session._is_abandoned |= ends_by_exception()
-        if not session._drain_and_log() and not ends_by_exception():
+        unsent_count = session._drop_unsent() if session._mode == "manual" else 0
+        if not session._drain_and_log() or unsent_count:
             fail_exit()
-        session._drop_unsent()
-    if _dropped and not ends_by_exception():
-        fail_exit()
 
 
 at_process_end(flush=_drain_sessions, end=_end_sessions)

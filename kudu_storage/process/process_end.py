@@ -28,7 +28,7 @@ _worker_flushes: list[Callable[[], None]] = []
 _FLUSH_FAILED: Final = 120
 
 
-def at_process_end(*, flush: Callable[[], None], end: Callable[[], None]) -> None:
+def at_process_end(*, flush: Callable[[], None] = lambda: None, end: Callable[[], None]) -> None:
     """Register the two steps of one kind of session: `flush` leaves the sessions usable (X2), `end` comes last."""
     _flushes.append(flush)
     _endings.append(end)
@@ -50,13 +50,13 @@ def is_clean_exit(error: BaseException | None) -> bool:
     return isinstance(error, SystemExit) and error.code in (None, 0)
 
 
-def ends_by_exception() -> bool:
+def _ends_by_exception() -> bool:
     """Whether an uncaught exception is ending the program. An interactive interpreter goes on after one."""
     return hasattr(sys, "last_exc") and not hasattr(sys, "ps1")
 
 
 def fail_exit() -> None:
-    """Let the process exit with an error (X5)."""
+    """Let the process exit with 120, unless an uncaught exception ends it."""
     _FailingStderr.pid = os.getpid()
 
 
@@ -129,7 +129,7 @@ def _end_process(_: object) -> None:
     _call_each(_endings)
     newest_first = list(_finalizers)[::-1]
     _call_each(sorted(newest_first, key=lambda finalizer: not finalizer.is_early))
-    if _FailingStderr.pid == os.getpid():
+    if _FailingStderr.pid == os.getpid() and not _ends_by_exception():
         sys.stderr = _FailingStderr()
 
 

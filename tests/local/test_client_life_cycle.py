@@ -70,6 +70,18 @@ unclosed.write("buffered")
 manual.apply(table.new_insert((1,)))
 background.apply(table.new_insert((2,)))
 """
+FAILED_TASK = """
+import sys
+from concurrent.futures import ThreadPoolExecutor
+exec(OPEN)
+def task():
+    session = globals().get("client", table).new_session()
+    session.apply(table.new_delete((1,)))
+    raise OSError
+with ThreadPoolExecutor() as pool:
+    failed = pool.submit(task)
+table.insert((1,))
+"""
 CLOSED_LAST = """
 import sys
 exec(OPEN)
@@ -88,7 +100,6 @@ def work():
     exec(OPEN, globals())
     background.apply(table.new_insert((1,)))
     background.apply(table.new_insert((2,)))
-    manual.apply(table.new_insert((4,)))
     threading.Thread(target=late).start()
 worker = multiprocessing.get_context("fork").Process(target=work)
 worker.start()
@@ -223,20 +234,22 @@ def test_rows_are_written_when_a_process_ends(program: str, kind: str, table: ku
     Tablet.create(tmp_path / "t", table.schema).close()
     said = run_program(program, table, kind, tmp_path / "t")
     with Tablet.open(tmp_path / "t") as tablet:
-        assert keys_of(table if kind == "client" else tablet) == [1, 2, 3] + [4] * (program is WORKER), said
+        assert keys_of(table if kind == "client" else tablet) == [1, 2, 3], said
     assert not said
 
 
 @pytest.mark.parametrize("kind", OPEN)
 @pytest.mark.parametrize(("ending", "status", "keys"), [
-    ("pass", 0, [1, 2]), ("sys.exit()", 0, [1, 2]), ("with manual: sys.exit(0)", 0, [1, 2]),
+    ("pass", 120, [2]), ("sys.exit()", 120, [2]), ("owner.close()", 0, [1, 2]),
+    ("with manual: sys.exit(0)", 0, [1, 2]),
     ("with owner: sys.exit(0)", 0, [1, 2]), ("del manual", 120, [2]),
     ("cycle = [owner, table, manual]; cycle.append(cycle); globals().clear(); __import__('gc').collect()", 120, [2]),
     ("1 / 0", 1, [2]), ("with owner: sys.exit(3)", 3, [2]), ("with suppress(OSError), owner: raise OSError", 0, [2]),
     ("manual.discard()", 0, [2]),
-    ("manual.apply(table.new_insert((1,)))", 120, [1, 2]), ("background.apply(table.new_insert((2,)))", 120, [1, 2]),
+    ("manual.flush(); background.apply(table.new_insert((2,)))", 120, [1, 2]),
     ("del manual; owner.close()", 1, [2]), ("manual.discard(); del manual; owner.close()", 0, [2]),
-    ("sys.exit(in_worker(lambda: [manual.apply(table.new_insert((3,))) for _ in 'ab']))", 120, [1, 2, 3])])
+    ("sys.exit(in_worker(lambda: manual.apply(table.new_insert((3,)))))", 120, [1, 2]),
+    ("sys.exit(in_worker(lambda: [background.apply(table.new_insert((3,))) for _ in 'ab']))", 120, [1, 2, 3])])
 def test_a_program_that_never_flushes_writes_its_rows_or_fails(ending: str, status: int, keys: list[int], kind: str,
                                                                table: kudu.Table, tmp_path: Path) -> None:
     Tablet.create(tmp_path / "t", table.schema).close()
@@ -247,6 +260,18 @@ def test_a_program_that_never_flushes_writes_its_rows_or_fails(ending: str, stat
         assert (ended.returncode, keys_of(table if kind == "client" else tablet)) == (status, keys), ended.stderr
     assert status != 120 or "rejected" in ended.stderr or "not written" in ended.stderr
     assert (tmp_path / "t.txt").read_text() == "buffered"
+
+
+@pytest.mark.parametrize("kind", OPEN)
+def test_the_session_of_a_failed_task_undoes_no_later_write_at_exit(kind: str, table: kudu.Table,
+                                                                    tmp_path: Path) -> None:
+    Tablet.create(tmp_path / "t", table.schema).close()
+    ended = subprocess.run([sys.executable, "-c", f"OPEN = {OPEN[kind]!r}\n{FAILED_TASK}",
+                            *table.client.master_addrs, table.name, tmp_path / "t"],
+                           stderr=subprocess.PIPE, text=True, timeout=120)
+    with Tablet.open(tmp_path / "t") as tablet:
+        assert (ended.returncode, keys_of(table if kind == "client" else tablet)) == (120, [1]), ended.stderr
+    assert "not written" in ended.stderr
 
 
 def test_an_atomic_session_is_never_flushed_for_the_program(table: kudu.Table) -> None:

@@ -1,13 +1,10 @@
 """Tracks open sessions, and handles their operations when their tablet is closed or the interpreter exits.
 
 E1  An accepted operation is confirmed, or counted in an exception or a log message (tablet/writes/session.N3).
-E2  A manual session is not flushed if an exception leaves its block, or that of its tablet, or ends the program.
+E2  A manual session is not flushed if an exception leaves its block, or that of its tablet. Nor does the exit flush it:
+    a task may have failed in the middle of its batch long ago, and its exception has only kept the session alive.
 E3  A session that was dropped and could not write all its operations stays open, so that closing reports them.
-E4  A manual session that is dropped writes nothing: an exception may have left its batch unfinished, and the collector
-    may come after newer writes. Closing the tablet raises for its operations, or else the exit fails.
 """
-import weakref
-from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
@@ -15,9 +12,9 @@ from typing import Final, NoReturn, Protocol
 
 from kudu_storage.background.deferred_logging import get_logger
 from kudu_storage.errors import KuduStorageError, LogPoisoned, OutcomeUnknown, RowErrors, RowsNotWritten
-from kudu_storage.process.forks import after_fork_in_child
-from kudu_storage.process.process_end import at_process_end, ends_by_exception, fail_exit
+from kudu_storage.process.process_end import at_process_end, fail_exit
 from kudu_storage.process.weak_members import WeakMembers
+from kudu_storage.table.dropped_sessions import take_dropped
 from kudu_storage.table.operations import FlushMode
 lazy from kudu_storage._native.rows.request import RowBatch
 lazy from kudu_storage.tablet.writes.leader import AnyLeader, WrittenRows
@@ -81,8 +78,6 @@ class OpenSession(Protocol):
 _open: WeakMembers[OpenSession] = WeakMembers()
 # By each open session's id(): its tablet's parts, which a garbage cycle would otherwise close first, or itself (E3).
 _kept: dict[int, object] = {}
-_dropped: Counter[weakref.ref[WrittenRows]] = Counter()     # operations of manual sessions, by tablet (E4)
-after_fork_in_child(_dropped.clear)
 
 
 def note_open(session: OpenSession, kept: object) -> None:
@@ -94,13 +89,6 @@ def note_closed(session: OpenSession) -> None:
     """Unregister a closed session. Idempotent."""
     _open.discard(session)
     _kept.pop(id(session), None)
-
-
-def note_dropped(rows: WrittenRows, count: int) -> None:
-    """Count the operations of a manual session that was dropped without a flush (E4)."""
-    if count:
-        _dropped[weakref.ref(rows)] += count
-        Unfinished(count).log(f"{DROPPED}; call discard() if that is intended")
 
 
 def open_sessions(rows: WrittenRows | None = None) -> list[OpenSession]:
@@ -153,7 +141,7 @@ class ClosingSessions:
         unfinished = self._unfinished
         for session in self._sessions:
             unfinished.add(session.give_up())
-        dropped_count = _dropped.pop(weakref.ref(self._rows), 0) if may_raise else 0
+        dropped_count = take_dropped(self._rows) if may_raise else 0
         unfinished.unwritten_count += dropped_count
         why = str(self._error) if self._error is not None else DROPPED if dropped_count else \
             "the tablet was closed" if self._left_by is None else f"the tablet's with block was left by {self._left_by}"
@@ -188,20 +176,14 @@ def _sessions_of_this_process() -> list[OpenSession]:
 def _flush_at_exit() -> None:
     """Flush the sessions at exit, but leave them open for the program's `atexit` functions. Failures are retried."""
     for session in _sessions_of_this_process():
-        if session.has_news and _is_flushed_at_exit(session):
+        if session.has_news and session.flush_mode != "manual":
             session.write_unobserved(_PROGRAM_ENDED)
-
-
-def _is_flushed_at_exit(session: OpenSession) -> bool:
-    return session.flush_mode != "manual" or not ends_by_exception()
 
 
 def _end_at_exit() -> None:
     for session in _sessions_of_this_process():
-        if not session.leave(flush=_is_flushed_at_exit(session), why=_PROGRAM_ENDED) and not ends_by_exception():
+        if not session.leave(flush=session.flush_mode != "manual", why=_PROGRAM_ENDED):
             fail_exit()
-    if _dropped and not ends_by_exception():
-        fail_exit()
 
 
 at_process_end(flush=_flush_at_exit, end=_end_at_exit)

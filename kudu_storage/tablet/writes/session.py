@@ -8,9 +8,9 @@ N1  The buffered and unfinished operations are bounded. At the limit, apply() ra
 N2  Every operation that apply() accepts completes exactly once: it is applied, or its error is in get_pending_errors().
     An error of the log itself is raised, and operations that are certainly not in the log are kept for the next
     flush(). Only discard() drops operations silently.
-N3  Closing the tablet flushes its sessions, and so does interpreter exit. Operations that are not written then, or
-    were in a manual session that was dropped or left by an exception, are counted in an exception or a log message.
-    So are those whose outcome is unknown then, unless a call has raised their error.
+N3  Closing the tablet flushes its sessions, and the exit those that are not manual. Operations that are not written
+    then, or were in a manual session that was dropped or left by an exception, are counted in an exception or a log
+    message. So are those whose outcome is unknown then, unless a call has raised their error.
 N4  The lock is never held during a wait. Meanwhile another thread, or a signal handler of this one, may send and
     complete the next batches, so the front of the queue is read again after each wait. It may also take batches out
     that have not completed, to send them again or to drop them. A flush then begins anew, or raises.
@@ -57,6 +57,7 @@ from kudu_storage.errors import (
 )
 from kudu_storage.process.process_end import fail_exit, is_clean_exit
 from kudu_storage.schema.row_codec import RowOp
+from kudu_storage.table.dropped_sessions import note_dropped
 from kudu_storage.table.operations import FlushMode, Record, WriteOperation, schema_of
 from kudu_storage.table.outcomes import row_errors
 from kudu_storage.table.row_writes import NewOperations
@@ -65,7 +66,6 @@ from kudu_storage.tablet.writes.open_sessions import (
     DROPPED,
     Unfinished,
     note_closed,
-    note_dropped,
     note_open,
     open_sessions,
 )
@@ -117,9 +117,9 @@ class Session(NewOperations[WriteOperation]):
     batch of 1 MiB. Threads may share a session: a rejected row is then raised once, by the next `flush()` of any
     thread, or in "sync" by its own `apply()`.
 
-    The buffered rows are written when the session or its tablet is closed, or the program exits. If an exception leaves
-    either `with` block or ends the program, those of a manual session are discarded, and a warning gives their number.
-    So are those of one that is garbage-collected, and closing the tablet then raises, or the program exits with 120.
+    The buffered rows are written when the session or its tablet is closed. If an exception leaves either `with` block,
+    those of a manual session are discarded, and a warning gives their number. So are those of one that is
+    garbage-collected or outlives the program, and closing the tablet then raises, or the program exits with 120.
     If the session's last flush has failed, closing drops the operations that would undo a later change of their rows,
     with a warning.
     """
@@ -465,7 +465,8 @@ class Session(NewOperations[WriteOperation]):
             return
         is_own, is_given_up = self._leader.rows.is_of_this_process, self._has_raised and self._earlier is not None
         if is_own and self._mode == "manual" and not is_given_up:
-            note_dropped(self._leader.rows, self.discard())
+            note_dropped(self._leader.rows, count := self.discard())
+            Unfinished(count).log(f"{DROPPED}; call discard() if that is intended")
         if not (is_own and self.has_news):
             note_closed(self)
         elif is_given_up:
