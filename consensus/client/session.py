@@ -1,12 +1,12 @@
 """A client's session in one event loop: its connections, its guess of the leader, and its retries.
 
-S1  Every attempt of a proposal has the same client id and sequence number, so the group applies at most one of them
-    (consensus/replica/request_table.pyx). Therefore any failure of an attempt may be retried, on any member.
-S2  `Timeout.maybe_applied` is false only if each attempt is known not to have been applied.
-S3  A query is not begun elsewhere while its member shows that it is alive and has a leader. Otherwise it is, but the
-    earlier attempts go on, because a query may block its member. The first result counts.
-S4  A member that has lost its directory may found a second group, if it lists only itself (raft/origin.O5). So a client
-    that knows other members asks for the group's identity on each new connection, before it sends a request.
+- Every attempt of a proposal has the same client id and sequence number, so the group applies at most one of them
+  (consensus/replica/request_table.pyx). Therefore any failure of an attempt may be retried, on any member.
+- `Timeout.maybe_applied` is false only if each attempt is known not to have been applied.
+- A query is not begun elsewhere while its member shows that it is alive and has a leader. Otherwise it is, but the
+  earlier attempts go on, because a query may block its member. The first result counts.
+- A member that has lost its directory may found a second group, if it lists only itself (raft/origin.py). So a client
+  that knows other members asks for the group's identity on each new connection, before it sends a request.
 """
 import asyncio
 import contextlib
@@ -76,7 +76,7 @@ class _Attempts:
     cause = "no member was tried"
     # By address, the servers that lack the group or refuse the connection. Waiting does not help with those.
     obstacles: Mapping[str, RpcError] = {}
-    queries: dict[str, asyncio.Task[Reply]] | None = None       # by address, those in flight (S3)
+    queries: dict[str, asyncio.Task[Reply]] | None = None       # the queries in flight, by address
 
     def __init__(self, timeout: float | None, now: float) -> None:
         self.timeout, self.deadline = timeout, math.inf if timeout is None else now + timeout
@@ -99,7 +99,8 @@ class Session:
         self._next_sequence = self._first_incomplete = 0
         self._incomplete: set[int] = set()
         self._known_index = self._group_id = 0
-        self._identified: dict[str, ClientConnection | None] = {}       # by address (S4)
+        # by address, the connection on which the group's identity was checked
+        self._identified: dict[str, ClientConnection | None] = {}
         self._identifying: dict[str, asyncio.Task[None]] = {}
         self._is_closed = self._has_warned = False
 
@@ -241,7 +242,7 @@ class Session:
         self._identified[address] = connection
 
     def warn_of_founder(self, view: Any, others: Mapping[str, Any]) -> None:
-        """While the other members are silent, an emptied founder looks like one whose group is yet to grow (S4)."""
+        """While the other members are silent, an emptied founder looks like one whose group is yet to grow."""
         silent = [name for name, other in others.items() if not isinstance(other, dict)]
         if silent and view and _is_lone_founder(view) and not self._has_warned:
             self._has_warned = True
@@ -270,7 +271,7 @@ class Session:
             raise ConnectionClosed(error.detail) from error
 
     async def _reply_to_query(self, address: str, queries: dict[str, asyncio.Task[Reply]], silent_s: float) -> Reply:
-        """Wait for any of the queries, until the member at `address` fails or is silent for `silent_s` (S3)."""
+        """Wait for any of the queries, until the member at `address` fails or is silent for `silent_s`."""
         probe: asyncio.Task[bool] | None = None
         try:
             while True:

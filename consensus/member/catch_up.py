@@ -1,12 +1,12 @@
 """Throttles the catch-up of a peer that is far behind, so that it does not slow down the group's writes. Runs in one
 event loop and reads through the log's port.
 
-U1  A peer is throttled only while the group commits without it. If the group is idle, or needs this peer for its
-    majority, the peer gets as much as its window allows.
-U2  A throttled peer earns a budget of BYTES_PER_S, plus twice what the leader appends meanwhile. So it gains on any
-    load that it could follow at all.
-U3  The budget is spent in small requests. If the peer's link or disk is the bottleneck, they grow to the usual size.
-U4  Operations are read at once but delivered late, which looks like a slow log read to the core and the driver.
+- A peer is throttled only while the group commits without it. If the group is idle, or needs this peer for its
+  majority, the peer gets as much as its window allows.
+- A throttled peer earns a budget of BYTES_PER_S, plus twice what the leader appends meanwhile. So it gains on any load
+  that it could follow at all.
+- The budget is spent in small requests. If the peer's link or disk is the bottleneck, they grow to the usual size.
+- Operations are read at once but delivered late, which looks like a slow log read to the core and the driver.
 """
 from asyncio import AbstractEventLoop, Future
 from dataclasses import dataclass
@@ -66,7 +66,7 @@ class CatchUp:
         return due
 
     def _is_paced(self, laggard: _Laggard, first: int, commit_index: int) -> bool:
-        """Update the budget (U2), and return whether the peer is throttled (U1)."""
+        """Update the budget, and return whether the peer is throttled."""
         now_s, appended_bytes = self._loop.time(), self._log.appended_bytes
         # Time earns at most one request. What the load earns during a wait is kept, or the load would outrun the peer.
         by_time = min((now_s - laggard.at_s) * BYTES_PER_S, max(self._bytes_max - laggard.earned_bytes, 0))

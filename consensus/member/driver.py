@@ -5,14 +5,14 @@ Runs in one event loop and opens nothing itself.
               ^                            |       a future. The rest of its step and all inputs wait for it, while
               +--------- outcomes ---------+       the loop's other replicas keep running.
 
-D1  A step's effects are performed in order, and the next input is fed only after the last of them.
-D2  No effect after PersistVote, PersistConfig or PersistOrigin is performed until that one is durable (R3).
-D3  After a fatal error the replica stops: it performs no further effect, so it does not vote, lead or acknowledge.
-D4  Proposals that wait together form one batch, up to the size of a request. Its timestamp is taken when the core
-    receives it, so it follows every bound that was promised.
-D5  A message with timestamps too far ahead of the local clock is rejected before the core sees it: its sender does not
-    count as a live leader, and neither gives nor gets a vote. A timestamp that a majority has accepted is followed,
-    however far ahead it is.
+- A step's effects are performed in order, and the next input is fed only after the last of them.
+- No effect after PersistVote, PersistConfig or PersistOrigin is performed until that one is durable (R3).
+- After a fatal error the replica stops: it performs no further effect, so it does not vote, lead or acknowledge.
+- Proposals that wait together form one batch, up to the size of a request. Its timestamp is taken when the core
+  receives it, so it follows every bound that was promised.
+- A message with timestamps too far ahead of the local clock is rejected before the core sees it: its sender does not
+  count as a live leader, and neither gives nor gets a vote. A timestamp that a majority has accepted is followed,
+  however far ahead it is.
 
 No code here runs per operation. In a steady group none runs per batch either, because _driver.pyx handles those.
 """
@@ -68,7 +68,7 @@ _TIMELESS: Final = frozenset({UpdateRequest, UpdateResponse, LogDurable, Sent})
 
 
 class _Dropped:
-    """Becomes a LogCut at its turn, because the inputs before it may append further operations (log_port.L5)."""
+    """Becomes a LogCut at its turn, because the inputs before it may append further operations."""
 
 
 class Driver(DriverBase):
@@ -196,7 +196,7 @@ class Driver(DriverBase):
         self.feed(message)
 
     def _accepts_timestamp(self, sender: str, timestamp: int, majority_time: int) -> bool:
-        """Return whether a peer's timestamp is plausible (D5), and warn once if it is not.
+        """Return whether a peer's timestamp is plausible, and warn once if it is not.
 
         `majority_time` is a timestamp that a majority has accepted, which this clock follows unconditionally.
         """
@@ -395,7 +395,7 @@ class Driver(DriverBase):
 
     # -- stopping ------------------------------------------------------------------------------------------------------
     def fail(self, error: BaseException) -> None:
-        """Stop the replica after an error: no further effect is performed (D3)."""
+        """Stop the replica after an error: no further effect is performed."""
         if self.failure is None:
             self.failure = error
             self.close()

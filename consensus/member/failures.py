@@ -1,8 +1,8 @@
 """Records the last RPC failure of each peer, with its time. Opens nothing.
 
-F1  Only changes are logged, not each attempt: when a peer starts failing, fails differently, or responds again.
-    A peer that loses only some RPCs changes with each of them, so its recovery is logged at most once in five seconds.
-F2  The last failure is kept after the peer recovers, so that an operator can see later what went wrong.
+- Only changes are logged, not each attempt: when a peer starts failing, fails differently, or responds again. A peer
+  that loses only some RPCs changes with each of them, so its recovery is logged at most once in five seconds.
+- The last failure is kept after the peer recovers, so that an operator can see later what went wrong.
 Runs on one loop's thread.
 """
 import logging

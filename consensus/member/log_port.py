@@ -3,16 +3,15 @@
 User operations are REPLICATE entries with an opaque payload (docs/log.md). The leader encodes them once, natively, and
 followers append the bytes that they receive. The per-batch code is in _log_port.pyx.
 
-L1  Appends are reported durable in order, by the number of the newest batch in a group commit.
-L2  The loop's thread never reads, syncs or renames. Appends are queued for the log's native threads, which signal an
-    eventfd, and an executor reads what the cache lacks (`fetch`). The exception is a short write with durability "os",
-    which costs less than waking a thread: the loop makes it after sending its messages.
-L3  Truncation is logical and writes nothing. The next operation with a lower index voids those above it. After a crash
-    before that, the truncated operations reappear, which Raft allows.
-L4  When the disk is full, all queued appends fail in order, which is reported once (`Events.dropped`).
-L5  Until the core learns of that (`cut_dropped`), later appends fail with them. The writer decides this under its
-    mutex, not by the index: after a dropped replacement, the next index fits behind an operation that was to be
-    replaced.
+- Appends are reported durable in order, by the number of the newest batch in a group commit.
+- The loop's thread never reads, syncs or renames. Appends are queued for the log's native threads, which signal an
+  eventfd, and an executor reads what the cache lacks (`fetch`). The exception is a short write with durability "os",
+  which costs less than waking a thread: the loop makes it after sending its messages.
+- Truncation is logical and writes nothing. The next operation with a lower index voids those above it. After a crash
+  before that, the truncated operations reappear, which Raft allows.
+- When the disk is full, all queued appends fail in order, which is reported once (`Events.dropped`).
+- Until the core learns of that (`cut_dropped`), later appends fail with them. The writer decides this under its mutex,
+  not by the index: after a dropped replacement, the next index fits behind an operation that was to be replaced.
 """
 import os
 from asyncio import AbstractEventLoop, Future

@@ -5,7 +5,7 @@ It owns no directory, knows no snapshots and is given its state machine. RaftRep
 machine, and ReplicatedTablet for a tablet's rows. A member lives as long as its log is open, so a new one is created
 when a leader's snapshot replaces the log.
 
-G1  Each caller is notified exactly once, with a result or an error. end() notifies all that remain.
+Each caller is notified exactly once, with a result or an error. end() notifies all that remain.
 Runs in the event loop in which it was created.
 """
 import asyncio
@@ -100,7 +100,7 @@ class Member(MemberBase):
         return self._ended_by is not None
 
     def end(self, why: str) -> None:
-        """Stop the member, and fail all waiting callers (G1)."""
+        """Stop the member, and fail all waiting callers."""
         self._ended_by = why
         self.driver.close()
         self._timeouts.close()

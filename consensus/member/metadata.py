@@ -1,11 +1,11 @@
 """Implements ports.Metadata over Kudu's consensus metadata file (fs/consensus_metadata.py), which holds the term, vote,
 committed config and origin, and is replaced atomically.
 
-M1  A value is durable when its future completes, and the driver does not continue before that (R3).
-M2  There is one write at a time, because the driver waits for each. The loop's thread does not touch the disk.
-M3  A shortage of space or descriptors is no failure: the write is retried every RETRY_S, while the replica is silent.
-M4  A new file gets a fresh incarnation id, and its replica is not admitted (consensus/raft/origin.py).
-M5  As in Kudu, a member is stored as its permanent UUID (consensus/transport/names.py).
+- A value is durable when its future completes, and the driver does not continue before that (R3).
+- There is one write at a time, because the driver waits for each. The loop's thread does not touch the disk.
+- A shortage of space or descriptors is no failure: the write is retried every RETRY_S, while the replica is silent.
+- A new file gets a fresh incarnation id, and its replica is not admitted (consensus/raft/origin.py).
+- As in Kudu, a member is stored as its permanent UUID (consensus/transport/names.py).
 """
 import errno
 import logging
@@ -37,7 +37,7 @@ class MetadataFile:
 
     def __init__(self, path: str, message: pb.ConsensusMetadataPB, names: Names, disk: Disk, *,
                  waits_for_space: bool = True) -> None:
-        """With `waits_for_space` a full disk is waited out (M3). A tablet's replica fails instead, and is replaced."""
+        """With `waits_for_space` a full disk is waited out. A tablet's replica fails instead, and is replaced."""
         self.path = path
         self._waits_for_space = waits_for_space
         self._message = message
@@ -64,7 +64,7 @@ class MetadataFile:
 
     def _is_of_another_list(self, first: Config, first_term: int) -> bool:
         """Return whether an operator changed the initial members before the group was bootstrapped. The directory then
-        counts as new and gets a new incarnation id (M4), since the old id was reported to other members."""
+        counts as new and gets a new incarnation id, since the old id was reported to other members."""
         if self.origin.admitted or self.term > first_term or self._message.committed_config.opid_index >= 0 \
                 or self.origin.vote_floor.index:
             return False
@@ -161,7 +161,7 @@ class MetadataFile:
         return durable
 
     def _try(self, message: pb.ConsensusMetadataPB, durable: Future[None]) -> None:
-        """Write the file, and retry during a shortage (M3)."""
+        """Write the file, and retry during a shortage."""
         assert self._loop is not None
         written = in_thread(lambda: write_consensus_metadata(self.path, message, disk=self._disk), loop=self._loop)
         written.add_done_callback(lambda done: self._tried(message, durable, done))

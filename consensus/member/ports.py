@@ -226,4 +226,4 @@ class Owner(Protocol):
     def alerted(self, alert: Alert, text: str) -> None: ...
 
     def failed(self, error: BaseException) -> None:
-        """The disk or this program failed. The driver has stopped (member/driver.D3)."""
+        """The disk or this program failed. The driver has stopped."""

@@ -3,9 +3,9 @@
 A member whose log was shortened, by a power loss or by `wal repair`, votes by its former end until a leader has
 refilled it (R17). If all logs are shorter than that, no leader could be elected. So the floor is lowered.
 
-G1  The new floor is the end of the longest log, so the election loses nothing that a voter still has.
-G2  With synced logs, every voter must report its log. Without fsync a power loss is expected to lose writes, and must
-    need no operator: a majority is then enough, once the others have been silent for as long as a leader would wait.
+- The new floor is the end of the longest log, so the election loses nothing that a voter still has.
+- With synced logs, every voter must report its log. Without fsync a power loss is expected to lose writes, and must
+  need no operator: a majority is then enough, once the others have been silent for as long as a leader would wait.
 """
 import asyncio
 from collections.abc import Awaitable, Callable

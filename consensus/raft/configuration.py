@@ -1,10 +1,10 @@
 """Raft configs: peers, config changes, and which config is active. Pure.
 
-C1  A config lists each peer once. It has from 1 to VOTERS_MAX voters, and one more while a voter is being replaced.
-C2  The newest config in the log is active from the moment it is appended (R9).
-C3  `opid_index` is the index of the operation that carries the config, or INITIAL_OPID_INDEX for the initial one. It
-    alone identifies the committed config, and compare-and-swap uses it.
-C4  A change adds, removes, promotes or demotes at most one voter, so the old and new majorities always overlap.
+- A config lists each peer once. It has from 1 to VOTERS_MAX voters, and one more while a voter is being replaced.
+- The newest config in the log is active from the moment it is appended (R9).
+- `opid_index` is the index of the operation that carries the config, or INITIAL_OPID_INDEX for the initial one. It
+  alone identifies the committed config, and compare-and-swap uses it.
+- A change adds, removes, promotes or demotes at most one voter, so the old and new majorities always overlap.
 """
 from dataclasses import dataclass, field, replace
 from enum import Enum, IntEnum
@@ -62,7 +62,7 @@ def voters(*peer_ids: str) -> Config:
 
 
 def is_sound(config: Config) -> bool:
-    """Return whether the config is valid (C1). Addresses are not checked: a group within one process has none."""
+    """Return whether the config is valid. Addresses are not checked: a group within one process has none."""
     names = {p.peer_id for p in config.peers}
     return len(names) == len(config.peers) and "" not in names and 1 <= len(config.voters) <= VOTERS_MAX + 1
 

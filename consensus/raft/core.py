@@ -99,7 +99,7 @@ class Raft:
     @property
     def state(self) -> State:
         """The current state. In a retained reference the role, term, leader and configs stay current, but indexes and
-        times are stale while the fast path is open (raft/fast_path.X3)."""
+        times are stale while the fast path is open."""
         if self.fast_path is not None:
             self.fast_path.write_back()
         return self._state

@@ -1,8 +1,8 @@
 """Tracks the durable index: how much of the log survives a crash. Pure.
 
-D1  `index` never exceeds the last operation, and the operations up to it are durable in their current form.
-D2  Appends are identified by a batch number, not by an index: after a truncation, a late sync of the old operations
-    must not count for the new ones at the same indexes.
+- `index` never exceeds the last operation, and the operations up to it are durable in their current form.
+- Appends are identified by a batch number, not by an index: after a truncation, a late sync of the old operations must
+  not count for the new ones at the same indexes.
 """
 from collections import deque
 

@@ -1,6 +1,6 @@
 """The vote count of one election or pre-election. Pure.
 
-E1  Only voters of the active configuration count (R10), each once.
+Only voters of the active configuration count (R10), each once.
 """
 from enum import Enum
 

@@ -83,7 +83,7 @@ def _reject(s: State, request: UpdateRequest, error: UpdateError) -> None:
 
 
 def _is_of_another_group(s: State, request: UpdateRequest) -> bool:
-    """Whether the leader's group id conflicts with this replica's (origin.O4)."""
+    """Whether the leader's group id conflicts with this replica's (origin.py)."""
     return s.origin.conflicts_with(request.group_id) and (s.has_history or request.term <= s.terms.last.term)
 
 
@@ -98,7 +98,7 @@ def _refuse_other_group(s: State, request: UpdateRequest) -> None:
 
 
 def _adopt_group_id(s: State, group_id: int) -> None:
-    """Take the id of the leader before any of its operations (origin.O4)."""
+    """Take the id of the leader before any of its operations."""
     if s.terms.last_index:
         if not group_id:        # the leader runs an earlier release
             return

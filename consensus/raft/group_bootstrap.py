@@ -1,4 +1,4 @@
-"""Group bootstrap: a replica without data finds out whether its group is new (origin.O1 to origin.O3). Pure.
+"""Group bootstrap: a replica without data finds out whether its group is new. Pure.
 
 The probe is a VoteRequest that carries the replica's incarnation id (`incarnation`) and asks for no vote. Its `term` is
 the probe's number. A new replica responds with its own incarnation id, and any other with the initial members that it
@@ -87,12 +87,12 @@ def on_probe_response(s: State, response: VoteResponse) -> bool:
 
 
 def is_founder(s: State, founders: Founders) -> bool:
-    """Whether the list of initial members has this incarnation of the replica (origin.O2)."""
+    """Whether the list of initial members has this incarnation of the replica."""
     return (s.me, s.origin.incarnation) in founders
 
 
 def _bootstrap(s: State, probe: BootstrapProbe, incarnations: dict[str, int]) -> None:
-    """Bootstrap the group with the initial members that the probe found to have no data (origin.O1)."""
+    """Bootstrap the group with the initial members that the probe found to have no data."""
     if probe.without:
         s.effects.append(Alerted(Alert.BEGUN_WITHOUT, tuple(sorted(probe.without))))
     admit(s, tuple(sorted({**incarnations, s.me: s.origin.incarnation}.items())))

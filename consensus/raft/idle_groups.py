@@ -10,10 +10,10 @@ peer, and `resting_since_us` the follower's own. `was_asked_to_rest` means that 
 flag, even if a waiting reader keeps the follower active. sleep() postpones the leader's next heartbeat, and
 _on_the_beat() aligns a deadline with the heartbeat interval.
 
-Q1  Being idle only moves deadlines. No commit, vote, read or safe time depends on it.
-Q2  An idle peer still gets a heartbeat about every `Timing.rest_us`, and starts an election if those stop.
-Q3  No peer is idle while the group has an Apache Kudu follower, which cannot request safe time and so needs a new one
-    with each heartbeat.
+- Being idle only moves deadlines. No commit, vote, read or safe time depends on it.
+- An idle peer still gets a heartbeat about every `Timing.rest_us`, and starts an election if those stop.
+- No peer is idle while the group has an Apache Kudu follower, which cannot request safe time and so needs a new one
+  with each heartbeat.
 """
 from consensus.raft.inputs import Wake
 from consensus.raft.leader_safe_time import ask_leader

@@ -73,7 +73,7 @@ class VoteRequest:
 
     `time_floor` is the candidate's clock reading, and `safe_time` is as in an update. `founders` are the initial
     members, as far as the candidate knows them. With an incarnation id in `incarnation`, this is a new replica's
-    bootstrap probe (group_bootstrap.py). `group_id` tells groups with the same member names apart (origin.O4).
+    bootstrap probe (group_bootstrap.py). `group_id` tells groups with the same member names apart.
     """
 
     candidate_id: str
@@ -116,7 +116,7 @@ class UpdateRequest:
 
     `admits` is the incarnation id of an emptied replica that this leader has readmitted, otherwise 0. `rests` means
     that coalesced heartbeats cover the group until the next request (idle_groups.py). `group_id` tells groups with the
-    same member names apart (origin.O4).
+    same member names apart.
     """
 
     leader_id: str

@@ -10,9 +10,9 @@
 | REPLICATE → PROBE | `rewind`: the preceding operation did not match; `failed`: an RPC failed |
 | any → COPY, COPY → PROBE | `needs_copy`, `copied` |
 
-P1  match_index < next_index: operations that the peer is known to have are not sent again.
-P2  A rejection moves next_index only once. Responses to requests sent before the move are ignored, so the leader never
-    spins.
+- match_index < next_index: operations that the peer is known to have are not sent again.
+- A rejection moves next_index only once. Responses to requests sent before the move are ignored, so the leader never
+  spins.
 """
 from collections import deque
 from enum import Enum

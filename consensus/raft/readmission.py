@@ -1,4 +1,4 @@
-"""How a leader readmits members that lost their data: they return as learners (origin.O3). Pure.
+"""How a leader readmits members that lost their data: they return as learners (origin.py). Pure.
 
 1. A peer that started with an empty directory rejects requests with the error EMPTIED, and sends that directory's
    random incarnation id (`incarnation`). The leader forgets the peer's acknowledgements. It appends a config that
@@ -34,7 +34,7 @@ def readmit(s: State, p: Progress) -> None:
         return
     if not p.admits:
         is_voter = p.peer_id in s.configs.active.voters
-        if (p.peer_id, p.incarnation) not in s.origin.founders:  # a listed initial member has lost nothing (origin.O2)
+        if (p.peer_id, p.incarnation) not in s.origin.founders:  # a listed initial member has lost nothing
             if not p.appended_index or (is_voter and s.commit_index >= p.appended_index):
                 _append_for(s, p, is_voter)
                 return

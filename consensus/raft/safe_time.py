@@ -5,10 +5,10 @@ assigns no timestamp at or below it. A leader sends its clock's reading as a low
 majority has it, so does any later leader, because each voter sends its lower bound with its vote. A bound that a
 majority knows is therefore safe as soon as all operations below it are committed.
 
-S1  The safe time that a leader declares is at most its own lower bound and one known to a majority, and precedes its
-    first uncommitted operation.
-S2  A follower adopts a declared safe time only after it has committed what the leader had when it declared it.
-S3  Safe time never decreases.
+- The safe time that a leader declares is at most its own lower bound and one known to a majority, and precedes its
+  first uncommitted operation.
+- A follower adopts a declared safe time only after it has committed what the leader had when it declared it.
+- Safe time never decreases.
 
 A replica must not forget its lower bounds in a restart. Either its driver has persisted an upper limit on them
 (`Recovered.floor`), as the servers do, or the replica neither votes nor starts an election until its clock has passed
@@ -50,7 +50,7 @@ class SafeTimes:
         self.declared.clear()
 
     def lead(self, commit_index: int, majority_floor: int) -> int:
-        """Advance and return the safe time that a leader may declare (S1)."""
+        """Advance and return the safe time that a leader may declare."""
         uncommitted = self.uncommitted
         while uncommitted and uncommitted[0][0] <= commit_index:
             uncommitted.popleft()
@@ -69,7 +69,7 @@ class SafeTimes:
         declared.append((commit_index, timestamp))
 
     def follow(self, commit_index: int) -> bool:
-        """Adopt the declared safe times whose operations are committed (S2). Returns whether safe time advanced."""
+        """Adopt the declared safe times whose operations are committed. Returns whether safe time advanced."""
         declared, before = self.declared, self.safe
         while declared and declared[0][0] <= commit_index:
             self.safe = max(self.safe, declared.popleft()[1])

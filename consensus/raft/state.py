@@ -198,7 +198,7 @@ class State:
 
     @property
     def has_history(self) -> bool:
-        """Whether this replica knows that its group has had operations, so that it yields to no other (origin.O4)."""
+        """Whether this replica knows that its group has had operations, so that it yields to no other."""
         return self.commit_index > 0 or self.lacks_acknowledged
 
     def is_voter(self) -> bool:

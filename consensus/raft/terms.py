@@ -2,9 +2,9 @@
 
 Terms in a log never decrease, so it is enough to store the index at which each term begins.
 
-T1  Spans increase strictly in both index and term.
-T2  `base` is the last operation of which only the OpId is known, after log GC or a tablet copy. It is (0, 0) if there
-    is none.
+- Spans increase strictly in both index and term.
+- `base` is the last operation of which only the OpId is known, after log GC or a tablet copy. It is (0, 0) if there is
+  none.
 """
 from bisect import bisect_right
 from collections.abc import Iterable

@@ -195,7 +195,7 @@ def on_vote_request(s: State, request: VoteRequest) -> None:
             _respond(s, request, VoteDenial.BUSY)
             return
         group_bootstrap.admit(s, request.founders)
-    if s.has_history and s.origin.conflicts_with(request.group_id):    # The candidate is of another group (origin.O4).
+    if s.has_history and s.origin.conflicts_with(request.group_id):    # The candidate is of another group.
         _respond(s, request, VoteDenial.BUSY)
         return
     if s.was_removed_with(request.candidate_id):
@@ -261,7 +261,7 @@ def _rank(s: State, name: str) -> tuple[int, str]:
 
 def _respond(s: State, request: VoteRequest, denial: VoteDenial | None) -> None:
     withheld = denial in _WITHHELD
-    # A member in term 0 has promised nothing, so one written by an earlier release counts as new (origin.O1).
+    # A member in term 0 has promised nothing, so one written by an earlier release counts as new.
     is_new = not s.lacks_acknowledged and (not s.origin.admitted or (request.incarnation and s.term == 0))
     s.effects.append(Reply(request.call, VoteResponse(
         s.me, request.term, request.is_pre_election, denial is None, 0 if withheld else s.term, denial, s.times.floor,

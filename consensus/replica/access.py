@@ -1,4 +1,4 @@
-"""Says which callers may use the RPC services of a replica that has mutual TLS (certificate_files.M2)."""
+"""Says which callers may use the RPC services of a replica that has mutual TLS (certificate_files.py)."""
 from collections.abc import Callable
 from functools import partial
 from typing import Any

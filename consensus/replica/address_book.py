@@ -7,8 +7,8 @@ it was first given:
     the list is unchanged, and the config's address has changed    the config wins
     the list has changed                                           the list wins
 
-B1  A config that still has the address which the operator overrode does not win, whatever else it changes.
-B2  Losing the file is harmless: without it the list wins, as if it had changed.
+- A config that still has the address which the operator overrode does not win, whatever else it changes.
+- Losing the file is harmless: without it the list wins, as if it had changed.
 The class is pure. `open_book` and `save_book` block on the disk.
 """
 import logging

@@ -2,26 +2,26 @@
 
 It knows this member's outcomes, and what each peer has last reported of its own. comparison.py feeds it and acts on it.
 
-C1  Up to `agreed_index`, this member's outcomes are those that count (replica/outcomes.V1).
-C2  An own error, a voter that differs, or the first use of a code version puts the member in doubt. It delivers no
-    result until that is settled, or until it has gone on as the leader (C3).
-C3  A leader whose followers are late goes on without them, and only the calls whose operations have raised still wait.
-    It never goes on while a voter disputes an outcome, unless that is a success which it may have acknowledged.
-    Nor does it after a suspect error (C8), or before the members have compared the state with which they began.
-C5  A voter that has no record of an operation abstains. If all that respond agree,
-    abstentions count towards their majority. A voter that has diverged abstains from the operations after those that it
-    had agreed on, because the snapshot that it waits for needs an agreement.
-C6  An outcome that a voter has agreed on, or this member before a restart, is final and beats all votes. Outcomes are
-    stored once per heartbeat interval. If a majority crashes before that, and then agrees on another outcome while the
-    rest is unreachable, the rest diverges when it returns.
-C8  An error that was raised while handling one of the machine is suspect: it may be a quota, or a full disk. It is no
-    vote until the leader and the other responsive voters are heard. If one has succeeded and may have acknowledged the
-    operation, it never becomes one, even after a restart, and its member stops as after an error of the machine.
-    The errors of a corrupt, overloaded or closed Log or Tablet are suspect too.
-C9  Only a leader acknowledges an operation before it is agreed on: one of its own term, or an earlier one in response
-    to a retry. Each member records those terms as led, and also those of which it has no record. For a retry, it
-    stores the record first, and also waits for the agreement if a peer in doubt may have read the old one. So a
-    member with a suspect error reads a peer's record again if it has read it before that error.
+- Up to `agreed_index`, this member's outcomes are those that count.
+- An own error, a voter that differs, or the first use of a code version puts the member in doubt. It delivers no result
+  until that is settled, or until it has gone on as the leader.
+- A leader whose followers are late goes on without them, and only the calls whose operations have raised still wait. It
+  never goes on while a voter disputes an outcome, unless that is a success which it may have acknowledged. Nor does it
+  after a suspect error, or before the members have compared the state with which they began.
+- A voter that has no record of an operation abstains. If all that respond agree, abstentions count towards their
+  majority. A voter that has diverged abstains from the operations after those that it had agreed on, because the
+  snapshot that it waits for needs an agreement.
+- An outcome that a voter has agreed on, or this member before a restart, is final and beats all votes. Outcomes are
+  stored once per heartbeat interval. If a majority crashes before that, and then agrees on another outcome while the
+  rest is unreachable, the rest diverges when it returns.
+- An error that was raised while handling one of the machine is suspect: it may be a quota, or a full disk. It is no
+  vote until the leader and the other responsive voters are heard. If one has succeeded and may have acknowledged the
+  operation, it never becomes one, even after a restart, and its member stops as after an error of the machine. The
+  errors of a corrupt, overloaded or closed Log or Tablet are suspect too.
+- Only a leader acknowledges an operation before it is agreed on: one of its own term, or an earlier one in response to
+  a retry. Each member records those terms as led, and also those of which it has no record. For a retry, it stores the
+  record first, and also waits for the agreement if a peer in doubt may have read the old one. So a member with a
+  suspect error reads a peer's record again if it has read it before that error.
 """
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
@@ -82,7 +82,7 @@ class _Ballot(NamedTuple):
     until: int
     silent: list[str]
     awaited: list[str]              # those of the silent voters that are expected to respond
-    acknowledged: dict[str, str]    # the successes of voters that may have told a client (C9)
+    acknowledged: dict[str, str]    # the successes of voters that may have told a client
 
 
 @dataclass(slots=True)
@@ -95,12 +95,12 @@ class Agreement:
     agreed_index: int = 0
     opened_index: int = 0       # The log or the state ended here at the opening.
     replayed_index: int = 0     # A state in memory applies up to here again, without waiting for its peers.
-    owed_index: int = 0         # A leader may have acknowledged it, although it failed here (C8).
+    owed_index: int = 0         # A leader may have acknowledged it, although it failed here.
     led_terms: tuple[int, ...] = (0,)
     term: int = 0               # `led_terms` is complete up to this one.
     doubted_index: int = 0
-    passed_index: int = 0       # As the leader, it has gone on without an agreement up to here (C3).
-    contested_index: int = 0    # A peer in doubt has read the outcomes up to here (C9).
+    passed_index: int = 0       # As the leader, it has gone on without an agreement up to here.
+    contested_index: int = 0    # A peer in doubt has read the outcomes up to here.
     peers: dict[str, Peer] = field(default_factory=dict)
     divergence: Divergence | None = None
 
@@ -125,7 +125,7 @@ class Agreement:
         self.led_terms = tuple(sorted({*self.led_terms, *led[-_LED_TERMS_MAX:]}))[-_LED_TERMS_MAX:]
 
     def record_retry(self, index: int, group: GroupView) -> bool:
-        """Note that this operation repeats an earlier result. Returns whether that may be another leader's (C9)."""
+        """Note that this operation repeats an earlier result. Returns whether that may be another leader's."""
         if self.agreed_index >= index - 1:
             return False
         first, term = max(group.term_at(self.agreed_index + 1), 0), group.term_at(index)
@@ -148,7 +148,7 @@ class Agreement:
         peer.report, peer.asked_index, peer.is_late = report, last, report.outcomes.last < first <= last
         index = self.own.first_difference(report.outcomes, 0) or 0
         peer.matched_index = index - 1 if index else min(self.own.last, report.outcomes.last)
-        if 0 < index <= self.agreed_index and self.divergence is None:      # An agreed outcome is final (C6).
+        if 0 < index <= self.agreed_index and self.divergence is None:      # An agreed outcome is final.
             others = {one: its for one, its in self._finals(index, group).items() if differ(self.own.at(index), its)}
             if len(others) >= majority_size(len(group.voters)):
                 self._diverge(index, others)
@@ -190,7 +190,7 @@ class Agreement:
         return max(self.doubted_index, led_from - 1 if led_from else index)
 
     def go_on(self, index: int, group: GroupView) -> None:
-        """Clear the operations up to `index` without an agreement, if C3 allows that."""
+        """Clear the operations up to `index` without an agreement, unless a dispute or a doubt forbids that."""
         awaits_first_state = not self.agreed_index and self.own.at(1) != SUCCESS
         if group.led_from and self.divergence is None and not awaits_first_state and not self._is_disputed(group):
             last = self.own.last_before_suspect(self.cleared_index + 1, min(index, self.own.last))
@@ -221,7 +221,7 @@ class Agreement:
             self.doubt(self.agreed_index + 1)
 
     def _repeated_until(self, index: int) -> int | None:
-        """Like _agreed_until(), by this member's earlier run (C6). Returns None if that does not tell."""
+        """Like _agreed_until(), by this member's earlier run. Returns None if that does not tell."""
         own, earlier = self.own, self.earlier
         if 1 < index <= earlier.first - 1 <= min(earlier.last, self.replayed_index) \
                 and earlier.older[:1] == own.summary_before(0)[:1] != (0,):     # Only a summary is left of these.
@@ -243,7 +243,7 @@ class Agreement:
         elif index <= self.opened_index and any(self.peer(name).report is None for name in awaited):
             return 0        # That voter may know of an agreement that a crash has made the others forget.
         elif SUSPECT in outcome and any(differ(outcome, vote) for vote in acknowledged.values()):
-            self.owed_index = index     # A client may have been told that it succeeded (C8).
+            self.owed_index = index     # A client may have been told that it succeeded.
             return self._diverge(index, acknowledged)
         elif is_held and (until := self.own.last_before_suspect(index, until)) < index:
             return 0
@@ -271,7 +271,7 @@ class Agreement:
                 peer = self.peer(name) if group.can_ask else Peer(ABSTENTION)
             known, _, led_terms = peer.report or Report(Outcomes(1, 0))
             has_led = term in led_terms or term < led_terms[0]
-            # A record from before a suspect error is read again (C9).
+            # A record from before a suspect error is read again.
             if known.last < index or (is_suspect and peer.asked_index < index and not has_led):
                 silent.append(name)
                 awaited += [] if peer.is_late else [name]

@@ -2,9 +2,9 @@
 
 A backup has the `instance` file and the `snapshots/` of a replica's directory.
 
-B1  The snapshot file is written last, once all other files are verified. A directory without it is incomplete.
-B2  A restored snapshot has no config. Its replica takes part in a first start like an empty one, but its incarnation id
-    names the backup. So members of different backups form no group, and none joins a group that exists.
+- The snapshot file is written last, once all other files are verified. A directory without it is incomplete.
+- A restored snapshot has no config. Its replica takes part in a first start like an empty one, but its incarnation id
+  names the backup. So members of different backups form no group, and none joins a group that exists.
 """
 import contextlib
 import glob
@@ -152,7 +152,7 @@ def _find(backup: str) -> tuple[str, Instance]:
     return found[0], instance
 
 
-# -- the first start of a restored member (B2) -------------------------------------------------------------------------
+# -- the first start of a restored member ------------------------------------------------------------------------------
 def check_restored_group(directory: str, tablet_id: str) -> None:
     """Refuse to begin an empty group beside a restored one that has never run. Other groups may share a directory."""
     saved, started = tablet_ids_in(directory, "snapshots"), tablet_ids_in(directory, "consensus-meta")

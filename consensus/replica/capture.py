@@ -1,9 +1,9 @@
 """Captures a state machine's state for a snapshot, and takes the snapshots that a deploy needs. Runs in the event loop.
 
-D1  After an operation has failed, a state in memory is saved when its replica is closed, and a small one also at once.
-    Otherwise the next start would apply that operation again, perhaps with code in which it no longer fails.
-D2  A state on disk is saved before its first operation, because the log cannot rebuild what it has then. Among several
-    initial members, that is left out if it would delay the first write by a pass over the state that no hash takes too.
+- After an operation has failed, a state in memory is saved when its replica is closed, and a small one also at once.
+  Otherwise the next start would apply that operation again, perhaps with code in which it no longer fails.
+- A state on disk is saved before its first operation, because the log cannot rebuild what it has then. Among several
+  initial members, that is left out if it would delay the first write by a pass over the state that no hash takes too.
 """
 import asyncio
 import contextlib
@@ -28,7 +28,7 @@ from kudu_storage.common.opid import MINIMUM_OPID
 from kudu_storage.errors import ReplicaClosed, Timeout
 
 _log = logging.getLogger(__name__)
-_PAUSE_S_MIN: Final = 1.0       # between the snapshots of D1
+_PAUSE_S_MIN: Final = 1.0       # between the snapshots that follow failed operations
 _PAUSE_FACTOR: Final = 50       # They take at most this part of the time.
 _SMALL_BYTES: Final = 8 * MIB   # The snapshot of a larger state would pause the operations noticeably.
 
@@ -158,7 +158,7 @@ class Capture:
             await asyncio.sleep(max(_PAUSE_S_MIN, _PAUSE_FACTOR * (loop.time() - began_s)))
 
     async def before_close(self) -> None:
-        """Finish the snapshots of D1 and D2. It does not wait long for an apply() that hangs."""
+        """Finish the snapshot for a failed or a first operation. It does not wait long for an apply() that hangs."""
         if self._applier.applied:       # No later start could save the first state.
             async with self._saving_first:
                 pass

@@ -4,19 +4,19 @@
                 whether it is in doubt
     response    the responder, its group id, the versions that it knows, and its outcomes from that first operation on
 
-Both are JSON lists. Their extras (outcome_file.F3) have the sender's `agreed_index`, the versions that were used, the
+Both are JSON lists. Their extras (outcome_file.py) have the sender's `agreed_index`, the versions that were used, the
 end of its log, and the terms that it has led.
 
-X1  A member asks for the outcomes that a follower's read, a snapshot or a doubt waits for, and for the rest once per
-    heartbeat interval. Raft's own responses cannot carry them, because they are sent before the operations are applied.
-X2  A member asks only about operations that it has applied. So of those that wait, the one furthest behind can go on.
-X3  A leader in doubt waits for one heartbeat interval before it goes on (agreement.C3). So while the followers keep up,
-    nothing is ever built on an error that the leader has alone.
-X4  A learner is promoted only once it has agreed on the operations up to the active config, and keeps up.
-X5  A member that diverges stops, unless new code may have met something old: an operation from before this process, or
-    once, a snapshot that was loaded over what the constructor had made. It then gets a fresh snapshot from a peer.
-    Meanwhile it logs and votes in Raft, but applies and serves nothing. A peer that may lack its database sends none
-    (disk_state.K6). The hash of a first state and a suspect error are no matter of code.
+- A member asks for the outcomes that a follower's read, a snapshot or a doubt waits for, and for the rest once per
+  heartbeat interval. Raft's own responses cannot carry them, because they are sent before the operations are applied.
+- A member asks only about operations that it has applied. So of those that wait, the one furthest behind can go on.
+- A leader in doubt waits for one heartbeat interval before it goes on. So while the followers keep up, nothing is ever
+  built on an error that the leader has alone.
+- A learner is promoted only once it has agreed on the operations up to the active config, and keeps up.
+- A member that diverges stops, unless new code may have met something old: an operation from before this process, or
+  once, a snapshot that was loaded over what the constructor had made. It then gets a fresh snapshot from a peer.
+  Meanwhile it logs and votes in Raft, but applies and serves nothing. A peer that may lack its database sends none. The
+  hash of a first state and a suspect error are no matter of code.
 """
 import asyncio
 import contextlib
@@ -50,7 +50,7 @@ _log = logging.getLogger(__name__)
 _ERRORS_SENT_MAX: Final = 8192
 _OLD_RELEASE_RETRY_S: Final = 10.0
 _LEARNER_ATTEMPTS: Final = 8        # A learner that keeps up is at most this many election timeouts behind.
-_SNAPSHOT_ATTEMPTS: Final = 40      # heartbeat intervals in which no peer sends the snapshot of X5
+_SNAPSHOT_ATTEMPTS: Final = 40      # heartbeat intervals in which no peer sends a diverged member a snapshot
 _NO_OUTCOMES: Final = [FOR_EVER, 0, False]      # a request that is only for the extras
 Ask = Callable[[str, bytes, float], Awaitable[bytes]]       # (peer, request, timeout); raises RpcError
 
@@ -91,7 +91,7 @@ class Comparison:
         self.versions, self._is_on_disk = versions, host._disk_state is not None
         self.ask: Ask | None = None     # None if the transport cannot carry the comparison
         self.rolled_back: dict[int, str] = {}
-        self.wanted_snapshot_index = 0      # While it is not 0, the member waits for the snapshot of X5.
+        self.wanted_snapshot_index = 0      # While it is not 0, the member has diverged and waits for a snapshot.
         self._core = Agreement(me)
         self._wanted_index = self._diverged_index = 0
         self._log_ends: dict[str, int] = {}     # when this process first saw each member's, and so its own
@@ -133,7 +133,7 @@ class Comparison:
             raise error
         is_cured = snapshot is not None and self.is_cured_by(snapshot)
         is_beyond = stored.outcomes.first - 1 > state_index == snapshot_index
-        # A file that ends before the snapshot predates a leader's snapshot (outcome_file.F1).
+        # A file that ends before the snapshot predates a leader's snapshot.
         record = carried if is_cured or is_beyond or stored.outcomes.last < snapshot_index else stored
         own = record.outcomes_until(snapshot_index, state_index)
         self._core = Agreement(
@@ -198,7 +198,7 @@ class Comparison:
             self._has_warned = True
 
     async def _store_for_results(self) -> None:
-        """Store what must survive a crash once results are acknowledged: first uses, and led terms (agreement.C9)."""
+        """Store what must survive a crash once results are acknowledged: first uses, and led terms."""
         while self._member is not None and (self._owes_terms or self._stored.uses != self.versions.uses):
             await self._try_to_store()
             await self._until(lambda: not self._has_warned, self._interval_s)
@@ -263,7 +263,7 @@ class Comparison:
         self._need(core.doubted_index)
         self._wake()        # A peer may be waiting for this outcome.
         if self._is_on_disk and core.own.indexes[-1:] == [core.own.last]:
-            await self.store()      # A crash must not turn this error into a success (outcome_file.F2).
+            await self.store()      # A crash must not turn this error into a success.
         await self._store_for_results()
         if waits or core.divergence:
             await self._until_cleared(lambda _: core.doubted_index)
@@ -288,8 +288,7 @@ class Comparison:
             raise ReplicaClosed("the replica has stopped")
 
     async def _until_cleared(self, needed: Callable[[int], int]) -> None:
-        """Wait for an agreement, or go on as the leader (X3). `needed` takes the first index of the term that it leads.
-        """
+        """Wait for an agreement, or go on as the leader. `needed` takes the first index of the term that it leads."""
         if (member := self._member) is None:
             return
 
@@ -342,7 +341,7 @@ class Comparison:
         with contextlib.suppress(Timeout):
             await self.agreement(index, self._interval_s)
         await self._agreement_in_progress(min(self._core.doubted_index, index))
-        await self.store()      # An older file would pass for one from before a leader's snapshot (outcome_file.F1).
+        await self.store()      # An older file would pass for one from before a leader's snapshot.
         # The first outcome is left out, because a state's hash can have any size.
         carried = Stored(self._core.own.part(2, index), min(self.agreed_index, index),
                          uses=self.versions.uses_until(index))
@@ -392,7 +391,7 @@ class Comparison:
                 self._diverged(member, self._core.divergence)
             self._wake()
 
-    # -- a member that has diverged (X5) -------------------------------------------------------------------------------
+    # -- a member that has diverged ------------------------------------------------------------------------------------
     def _diverged(self, member: Member, divergence: Divergence) -> None:
         index, winners = divergence
         outcome, versions = self._core.own.at(index), self.versions
@@ -520,7 +519,8 @@ class Comparison:
             report = Report(outcomes, int(extras.get("agreed_index", 0)) if extras else None,
                             tuple(map(int, extras.get("led_terms") or [FOR_EVER])))
             link.has_responded = True
-            if abstains_after := int(extras.get("abstains_after", 0)):      # It has diverged (agreement.C5).
+            # It has diverged, and abstains from the later operations.
+            if abstains_after := int(extras.get("abstains_after", 0)):
                 report = ABSTENTION if abstains_after <= core.agreed_index else report
                 pause_s, matched = self._interval_s, FOR_EVER
         except NoSuchMethod:
@@ -621,7 +621,7 @@ class Comparison:
                 self._host._fail(error)
             self._host._spawn(self._try_to_store())
 
-    # -- changes of voters (X4) ----------------------------------------------------------------------------------------
+    # -- changes of voters ---------------------------------------------------------------------------------------------
     def peers_behind(self) -> set[str]:
         """Return those for which errors would wait, since they have not applied what this member has."""
         return {name for name, link in self._links.items() if link.is_behind}

@@ -1,12 +1,12 @@
 """Sends the leader's snapshot to peers that can no longer catch up from its log. Runs in the event loop; opens nothing.
 
-O1  A directory may take longer to send and to load than the leader takes for its next two snapshots. So it is pinned,
-    with the log behind it, until the peer has caught up. Otherwise the peer would need one snapshot after another.
-O2  A peer that makes no progress loses its pin after PIN_S, so that it cannot fill the leader's disk.
-O3  A learner may be unable to repeat an error whose cause has passed, and would diverge after each copy. So it gets a
-    snapshot from after the last error, if one can be taken.
-O4  A snapshot from before this member's start may be of earlier code, and lack a table that later operations need. So a
-    peer gets a fresh one, if it can be taken.
+- A directory may take longer to send and to load than the leader takes for its next two snapshots. So it is pinned,
+  with the log behind it, until the peer has caught up. Otherwise the peer would need one snapshot after another.
+- A peer that makes no progress loses its pin after PIN_S, so that it cannot fill the leader's disk.
+- A learner may be unable to repeat an error whose cause has passed, and would diverge after each copy. So it gets a
+  snapshot from after the last error, if one can be taken.
+- A snapshot from before this member's start may be of earlier code, and lack a table that later operations need. So a
+  peer gets a fresh one, if it can be taken.
 """
 import asyncio
 import contextlib
@@ -36,7 +36,7 @@ class CopySender:
         done: called when the peer has the snapshot.
         failed: called with (peer, reason) after a failed attempt, which is then retried.
         start: starts a task that the owner supervises.
-        index_wanted: returns the operation that this peer's snapshot should include (O3), or 0.
+        index_wanted: returns the operation that this peer's snapshot should include, or 0.
         is_log_complete: whether a log from the first operation on is known to have the entire state.
     """
 

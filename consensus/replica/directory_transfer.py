@@ -7,10 +7,10 @@ can carry it, and it has no limit on its size. Runs in the event loop; an execut
     a part, for each 4 MiB      ->      "kudupart" | 16 the directory's name | u64 offset, little-endian | the bytes
     the snapshot file           ->      It verifies and syncs the files, and installs the snapshot.
 
-X1  The follower says where to continue, so the leader remembers nothing between two attempts.
-X2  A follower receives one directory at a time. It discards that for another snapshot, and at a restart.
-X3  A complete directory is neither discarded nor received again: the snapshot file may name it even if writing that
-    file has failed.
+- The follower says where to continue, so the leader remembers nothing between two attempts.
+- A follower receives one directory at a time. It discards that for another snapshot, and at a restart.
+- A complete directory is neither discarded nor received again: the snapshot file may name it even if writing that file
+  has failed.
 """
 import struct
 from collections.abc import Awaitable, Callable
@@ -53,7 +53,7 @@ async def send_directory(file: bytes, manifest: Manifest, directories: SnapshotD
 
 
 class IncomingDirectory:
-    """The directory that a follower is receiving (X2). One call at a time."""
+    """The directory that a follower is receiving. One call at a time."""
 
     def __init__(self, directories: SnapshotDirectories) -> None:
         self._directories = directories

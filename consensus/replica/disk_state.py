@@ -2,26 +2,26 @@
 
     the state's index, at a start or after a leader's snapshot has arrived          what happens
     unknown, because a load was interrupted                                         the snapshot is loaded
-    0, like the snapshot's                                                          the larger of them is kept (K5)
+    0, like the snapshot's                                                          the larger of them is kept
     below the snapshot's                                                            the snapshot is loaded
-    up to the snapshot's last operation, with an empty log (K4)                     the snapshot is loaded
+    up to the snapshot's last operation, with an empty log                          the snapshot is loaded
     from the snapshot's to the end of the log                                       applying resumes behind it
     beyond the end of the log                                                       it is refused (repair.py)
 
-K1  The applier always begins behind the snapshot, whose table of requests it has. Operations that the state already
-    has pass through that table like all others, and only the call of apply() is left out.
-K2  The state is never ahead of the durable log, because only committed operations are applied, and a snapshot has
-    exactly the state of its last operation. So a state that is ahead belongs to a log that was lost. Skipping up to its
-    index could drop other operations, and loading over it could destroy the only copy. The exception is a log
-    that a repair has set aside: the core accepts only a refill that fits its vote floor.
-K3  A callback that runs in a thread cannot be interrupted, so its caller waits for it even when it is cancelled.
-K4  The snapshot before an empty log is a leader's or a backup. The state may have other operations at the same indexes.
-K5  A state at index 0 may be empty, or a database that predates the log. So may a snapshot of it, if a volume was not
-    mounted at the first start. An empty state is never the larger one, so it never replaces the database. The smaller
-    one may be a database that has shrunk since, so a copy of it is set aside.
-K6  The peers may lack a database that was larger than its first snapshot, so its size is recorded. Only a peer with at
-    least that size may replace it after a divergence (replica/comparison.X5). A leader's snapshot has to, once the
-    member has fallen behind the log, and a copy is set aside first.
+- The applier always begins behind the snapshot, whose table of requests it has. Operations that the state already has
+  pass through that table like all others, and only the call of apply() is left out.
+- The state is never ahead of the durable log, because only committed operations are applied, and a snapshot has exactly
+  the state of its last operation. So a state that is ahead belongs to a log that was lost. Skipping up to its index
+  could drop other operations, and loading over it could destroy the only copy. The exception is a log that a repair has
+  set aside: the core accepts only a refill that fits its vote floor.
+- A callback that runs in a thread cannot be interrupted, so its caller waits for it even when it is cancelled.
+- The snapshot before an empty log is a leader's or a backup. The state may have other operations at the same indexes.
+- A state at index 0 may be empty, or a database that predates the log. So may a snapshot of it, if a volume was not
+  mounted at the first start. An empty state is never the larger one, so it never replaces the database. The smaller one
+  may be a database that has shrunk since, so a copy of it is set aside.
+- The peers may lack a database that was larger than its first snapshot, so its size is recorded. Only a peer with at
+  least that size may replace it after a divergence (replica/comparison.py). A leader's snapshot has to, once the member
+  has fallen behind the log, and a copy is set aside first.
 """
 import asyncio
 import concurrent.futures
@@ -47,14 +47,14 @@ _log = logging.getLogger(__name__)
 
 
 class DiskState(StateMachine):
-    """Stands between the applier and a DiskStateMachine (K1)."""
+    """Stands between the applier and a DiskStateMachine."""
 
     def __init__(self, machine: DiskStateMachine, directories: SnapshotDirectories, record: StateRecord,
                  set_aside: Callable[[list[str]], str]) -> None:
         self._machine, self._directories, self.record, self._set_aside = machine, directories, record, set_aside
         self.resumed_index = 0      # The state had this operation when the log was opened.
         self.is_loaded = self.has_outgrown_snapshot = False     # also as of then
-        self.outgrown_bytes = 0     # Only a peer's state of at least this size may replace ours (K6).
+        self.outgrown_bytes = 0     # Only a peer's state of at least this size may replace ours.
         self._saving = asyncio.Lock()
 
     @property
@@ -90,7 +90,7 @@ class DiskState(StateMachine):
         if index or snapshot.manifest.machine_index:
             return index < snapshot.manifest.machine_index
         check_loadable(self._machine, snapshot)
-        # An empty state must not replace a database, so their sizes decide (K5).
+        # An empty state must not replace a database, so their sizes decide.
         stored_bytes = await to_the_end(self._directories.content_bytes, snapshot.manifest)
         found_bytes = await self._measure(
             0, stored_bytes, "has applied no operation, and is smaller than the one with which its group began")

@@ -28,7 +28,7 @@ def absent_members(without: Iterable[str], me: str, peers: Mapping[str, str]) ->
 
 
 def is_from_former_group(state: State, message: object) -> bool:
-    """Return whether another group takes this lone founder for its member (origin.O5). A restore is deliberate."""
+    """Return whether another group takes this lone founder for its member. A restore is deliberate."""
     config = state.configs.active
     if len(state.origin.founders) != 1 or len(config.peers) > 1 or config.opid_index >= 0:
         return False

@@ -1,12 +1,12 @@
 """The file in which a member keeps its recent outcomes across restarts. Does blocking I/O.
 
-F1  It is written before each own snapshot. So a file that ends before the snapshot predates one from a leader,
-    which carries the leader's record in a field of its config.
-F2  While a DiskStateMachine runs, the file `is_open`: each error is stored before the next operation is applied, so all
-    later operations that the state has were successes. Only its last one may have raised after it stored its index.
-F3  Release 0.5.0 rejects unknown fields, but skips members of version 0. So what it does not know is the name of such
-    a member: a NUL and a JSON object. In a snapshot, which members of earlier releases receive too, so is the checksum,
-    without which one flipped bit could pass for an agreement and stop other members.
+- It is written before each own snapshot. So a file that ends before the snapshot predates one from a leader, which
+  carries the leader's record in a field of its config.
+- While a DiskStateMachine runs, the file `is_open`: each error is stored before the next operation is applied, so all
+  later operations that the state has were successes. Only its last one may have raised after it stored its index.
+- Release 0.5.0 rejects unknown fields, but skips members of version 0. So what it does not know is the name of such a
+  member: a NUL and a JSON object. In a snapshot, which members of earlier releases receive too, so is the checksum,
+  without which one flipped bit could pass for an agreement and stop other members.
 """
 import json
 import os
@@ -42,7 +42,7 @@ class Stored(NamedTuple):
     earlier: Outcomes | None = None
     uses: Mapping[int, Use] = {}
     first_version: int = 0
-    owed_index: int = 0     # A leader may have acknowledged it, although it failed here (replica/agreement.C8).
+    owed_index: int = 0     # A leader may have acknowledged it, although it failed here.
     led_terms: tuple[int, ...] = (0,)       # Of the terms up to `term`, it may have led these and all before the first.
     term: int = 0
 
@@ -57,14 +57,14 @@ class Stored(NamedTuple):
         if last < snapshot_index or (last + 1 < state_index and not self.is_open):
             return Outcomes(state_index + 1, state_index)
         known = replace(self.outcomes, last=state_index).part(0, state_index)
-        if last < state_index:      # The last operation may have raised after it stored its index (F2).
+        if last < state_index:      # The last operation may have raised after it stored its index.
             known.add(state_index, UNKNOWN)
             known.older = 0, 0, 0
         return known if known.first <= state_index + 1 else Outcomes(state_index + 1, state_index)
 
 
 def pack(versions: Mapping[str, int], outcomes: Outcomes, **extras: Any) -> tuple[dict[str, int], list[Any]]:
-    """Return the versions and the outcomes in the form that release 0.5.0 reads too (F3)."""
+    """Return the versions and the outcomes in the form that release 0.5.0 reads too."""
     names = {error: name_of(error) for error in set(outcomes.errors)}
     return ({**versions, "\0" + json.dumps({**extras, "errors": outcomes.errors}): 0},
             replace(outcomes, errors=list(map(names.__getitem__, outcomes.errors))).plain())

@@ -2,9 +2,9 @@
 
 An outcome is SUCCESS or an `error_outcome()`. Only the errors are listed, so a success costs nothing.
 
-V1  The voters decide between success and failure, and then between the fingerprints of those errors that have one. The
-    most votes win. In a tie a success wins, and then the first fingerprint.
-V2  Nothing is decided that the silent voters could still change.
+- The voters decide between success and failure, and then between the fingerprints of those errors that have one. The
+  most votes win. In a tie a success wins, and then the first fingerprint.
+- Nothing is decided that the silent voters could still change.
 """
 import hashlib
 from bisect import bisect_left, bisect_right
@@ -18,7 +18,7 @@ from consensus.replica.apply_errors import is_suspect
 SUCCESS: Final = ""
 UNKNOWN: Final = "?"        # A state on disk has stored the operation's index, but may have raised afterwards.
 ROLLED_BACK: Final = "\t-"  # It ends an error after which a state on disk did not have the operation's index.
-SUSPECT: Final = "\t!"      # It follows the fingerprint of an error of replica/agreement.C8.
+SUSPECT: Final = "\t!"      # It follows the fingerprint of an error that may be the machine's (agreement.py).
 _STATE_HASH: Final = "#"
 
 
@@ -132,7 +132,7 @@ def resolve(votes: dict[str, str]) -> dict[str, str]:
 
 
 def verdict_of(votes: Collection[str], silent_count: int) -> str | None:
-    """Return the outcome that counts, or None if that is still open (V1, V2)."""
+    """Return the outcome that counts, or None if that is still open."""
     kind = winner_of(map(_kind_of, votes), silent_count)
     winners = [vote for vote in votes if _kind_of(vote) == kind]
     if len(set(fingerprints := list(filter(None, map(_fingerprint_of, winners))))) > 1:

@@ -1,9 +1,9 @@
 """Says whether a member is ready, for `/status`, `ready()` and a client's `status()`. Runs in the replica's event loop.
 
-Y1  A member is ready only if its group could do without any other one instead, so a rollout may go on.
-Y2  It has caught up once it has applied what was committed when it found a leader, after its start or a time without
-    one. After its start, a follower must also have compared the outcomes of those operations, because its code may be
-    new. A member that falls behind later stays ready until it stalls, or a busy group would have no ready member.
+- A member is ready only if its group could do without any other one instead, so a rollout may go on.
+- It has caught up once it has applied what was committed when it found a leader, after its start or a time without one.
+  After its start, a follower must also have compared the outcomes of those operations, because its code may be new. A
+  member that falls behind later stays ready until it stalls, or a busy group would have no ready member.
 """
 import asyncio
 import contextlib
@@ -20,7 +20,7 @@ BEHIND: Final = "it has not applied what its leader has committed yet"
 
 
 def why_not_ready(facts: Mapping[str, Any]) -> str | None:
-    """Judge a member's response to the command "status" (Y1). Those of earlier releases lack some of the facts."""
+    """Judge a member's response to the command "status". Those of earlier releases lack some of the facts."""
     reasons = {
         f"it is {facts['state']}": facts["state"] != "running",
         "it was removed from the group": facts["is_removed"],
@@ -50,7 +50,7 @@ def is_joining(name: str, *configs: Config) -> bool:
 
 
 class CatchUpWatch:
-    """Follows one member from its start to its end (Y2)."""
+    """Follows one member from its start to its end."""
 
     def __init__(self, member: Member) -> None:
         self._member, self._wanted_index, self._has_compared = member, 0, False

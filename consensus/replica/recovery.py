@@ -93,7 +93,7 @@ def open_replica(directory: str, me: str, tablet_id: str, first: Config, names: 
         raise CorruptionError("the consensus metadata is missing, although the replica has operations", path=path)
     if snapshot is None or snapshot.config:
         metadata = MetadataFile.open(path, first, names, disk)
-    else:       # Only a restored snapshot has no config (backups.B2).
+    else:       # Only a restored snapshot has no config.
         metadata = MetadataFile.open(path, first, names, disk, term=term_after_loss(snapshot.last.term),
                                      make_origin=partial(restored_origin, snapshot))
     make_directory(os.path.join(directory, "snapshots"), disk)

@@ -146,7 +146,7 @@ class RemovalWatch:
                                 max(config.opid_index, own_index) + 1)
             newest = max(newest, config, key=lambda one: one.opid_index)
         was_removed, active = self.is_removed, state.configs.active
-        # A leader admits a new member only after the config that adds it (origin.O3).
+        # A leader admits a new member only after the config that adds it.
         if newest.opid_index <= (0 if active.peer(self._me) or was_removed else state.vote_floor.index):
             return
         if (self._removal is not None and newest.opid_index <= self._removal.config_index) \

@@ -3,10 +3,10 @@
 fs/files/verdict.py decides which files those are, and how the member votes meanwhile. A small record beside them
 is set aside alone. With `repair=False`, an operator allows one repair by creating the signal file.
 
-E1  The vote floor is durable before any file is moved. It is recorded even if nothing is to be repaired, because an
-    operator may shorten the log next.
-E2  Only the signal gives up a state on disk that is ahead of its log, or the files of a key that is lost. They may be
-    the only copy, and nothing can set the former aside or read the latter again.
+- The vote floor is durable before any file is moved. It is recorded even if nothing is to be repaired, because an
+  operator may shorten the log next.
+- Only the signal gives up a state on disk that is ahead of its log, or the files of a key that is lost. They may be the
+  only copy, and nothing can set the former aside or read the latter again.
 """
 import contextlib
 import glob
@@ -75,7 +75,7 @@ class Repair:
     def check_state(self, found: Found, losses: Losses, index: int, *, can_load: bool) -> None:
         """Raise unless a state on disk with the operations up to `index` fits the other files. Does no I/O."""
         origin, last_index = found.recovered.origin, found.recovered.last_index
-        # The core accepts only a refill that fits its vote floor (disk_state.K2).
+        # The core accepts only a refill that fits its vote floor.
         is_checked = self.is_enabled and origin.lost_term >= max(found.log.last.term, 1) \
             and (origin.admitted or origin.group_id)
         refilled_index = max(last_index, origin.vote_floor.index if is_checked else 0)
@@ -131,7 +131,7 @@ class Repair:
             if way is Way.REFUSE:
                 error.advice = error.advice if part == _STATE or ALONE in (error.advice or "") else ALONE
                 raise error
-            # The vote floor is durable before any file is moved (E1).
+            # The vote floor is durable before any file is moved.
             if way is not Way.START_OVER and metadata is not None and end is not None:
                 metadata.write_origin(replace(metadata.origin, vote_floor=max(end, metadata.origin.vote_floor),
                                               lost_term=max(end.term, metadata.origin.lost_term)))

@@ -570,7 +570,7 @@ class RaftReplica(ReplicaCalls):
         await self.close()
 
     def _fail(self, error: BaseException) -> None:
-        """Stop this replica, and no other, after a disk error or a bug, and log why (member/driver.D3)."""
+        """Stop this replica, and no other, after a disk error or a bug, and log why."""
         if self._life in (Life.FAILED, Life.CLOSED):
             return
         self._life = Life.FAILED
@@ -660,7 +660,7 @@ class RaftReplica(ReplicaCalls):
             self._set_aside = tuple(await to_the_end(copies_set_aside, self.folder, self.tablet_id))
 
     def _stop_founding(self, member: Member, group_id: int) -> None:
-        """Yield to the group of which this lone founder was a member (origin.O5)."""
+        """Yield to the group of which this lone founder was a member."""
         self._warn("has founded a group alone, but is a member of another one, to which it now returns")
         self._spawn(_quietly(self._start_again(member, partial(self._repair.rejoin, group_id),
                                                "this replica is returning to its former group", is_unused=True)))
@@ -724,7 +724,7 @@ class RaftReplica(ReplicaCalls):
         config_from(pb.RaftConfigPB.FromString(snapshot.config), self._transport.names)     # It may be malformed.
         origin = member.raft.state.origin
         if not origin.admitted or origin.conflicts_with(fixed64_field(snapshot.config, GROUP_ID_FIELD)):
-            return      # origin.O3 or origin.O4; the next update is rejected with that reason
+            return      # It is not admitted, or of another group. The next update is rejected with that reason.
         if not self._needs(member, snapshot):
             await self._incoming.discard()
             return

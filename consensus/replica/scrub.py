@@ -31,7 +31,7 @@ def scrub_replica(replica: RaftReplica, log: Log, options: ScrubOptions) -> None
 
 
 def snapshot_items(path: str, must_exist: bool) -> Iterator[Item]:
-    """Yield the current snapshot, if any. Its directory stays until the file is replaced (snapshot_manager.N3)."""
+    """Yield the current snapshot, if any. Its directory stays until the file is replaced."""
     def verify(reader: DiskReader) -> None:
         reader.reload(path)
         if (manifest := decode(read_bytes(path), path).manifest) is not None:

@@ -3,10 +3,10 @@
     snapshots/<tablet id>             the snapshot file, whose manifest names a directory
     snapshots/<tablet id>.<name>/     that directory; others are being saved, received or sent, or are left from a crash
 
-S1  A directory is durable and intact before the snapshot file names it, and does not change afterwards.
-S2  No file is held in memory.
-S3  An encrypted replica encrypts these files too. The manifest describes their plaintext. A state machine saves into,
-    and loads from, a directory of plaintext that exists only meanwhile.
+- A directory is durable and intact before the snapshot file names it, and does not change afterwards.
+- No file is held in memory.
+- An encrypted replica encrypts these files too. The manifest describes their plaintext. A state machine saves into, and
+  loads from, a directory of plaintext that exists only meanwhile.
 """
 import contextlib
 import os

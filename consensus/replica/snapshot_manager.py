@@ -1,10 +1,10 @@
 """Takes a state machine's snapshots, and runs log GC on what only the previous one needed. Runs in the event loop.
 
-N1  Log GC removes only operations that are in a durable snapshot, and only up to the second-newest one, so that peers
-    which lag a little can catch up from the log.
-N2  A snapshot is taken between two operations, and its config is never ahead of its state.
-N3  A snapshot's directory is removed once a newer snapshot is durable and no pin is left. A directory whose snapshot
-    file may or may not have been written stays until the next start.
+- Log GC removes only operations that are in a durable snapshot, and only up to the second-newest one, so that peers
+  which lag a little can catch up from the log.
+- A snapshot is taken between two operations, and its config is never ahead of its state.
+- A snapshot's directory is removed once a newer snapshot is durable and no pin is left. A directory whose snapshot file
+  may or may not have been written stays until the next start.
 An executor does the file I/O.
 """
 import asyncio
@@ -41,7 +41,7 @@ class SnapshotManager:
 
     Args:
         every_bytes: how many bytes of log make the next snapshot due.
-        capture: returns the current state (N2).
+        capture: returns the current state.
     """
 
     def __init__(self, path: str, every_bytes: int, disk: Disk,
@@ -104,7 +104,7 @@ class SnapshotManager:
             self._begin()
 
     async def renew(self) -> None:
-        """Store the state again even if it is unchanged, and run log GC on all that it covers, despite N1."""
+        """Store the state again even if it is unchanged, and run log GC on all that it covers, sparing nothing."""
         await self.quiet()
         await shielded(self._begin(renews=True))
 
@@ -131,7 +131,7 @@ class SnapshotManager:
             self.discard(pin.manifest)
 
     def discard(self, manifest: Manifest | None) -> None:
-        """Begin to remove a directory, unless it is needed (N3)."""
+        """Begin to remove a directory, unless it is needed."""
         if manifest is not None and manifest != self.manifest and manifest.name not in self._pins:
             removal = in_thread(self.directories.remove, manifest.name)
             self._removals.add(removal)

@@ -1,19 +1,19 @@
 """StateMachine, which users subclass, and the applier that feeds it committed operations in order.
 
-A1  Each operation after the snapshot is applied once, in index order. Every replica applies the same sequence (R7), so
-    what apply() returns or raises must depend on the operations alone.
-A2  Applying delays nothing else: it runs after the callback that committed, yields to the event loop after 5 ms (but at
-    least one operation), and leaves log cache misses to an executor.
-A3  Each applied operation gets a COMMIT in the log, with one append per batch or time slice. Operations that had a
-    COMMIT when the log was opened do not get another.
-A4  An exception that the machine's surroundings cause is not a result. The applier fails at that operation, which the
-    next start applies again.
-A5  A client's request is applied at most once (request_table.pyx). Its result is the response to that client.
-A6  A time slice in which an outcome is in doubt is delivered only once the witness has cleared it, except in a replay,
-    for which no proposer waits. A state on disk applies nothing further meanwhile, so that a restart can repeat the
-    operation. An error that is cleared without an agreement is still withheld from its caller (unconfirmed.py).
-A7  A state on disk is not given an operation again that it has rolled back with the group's agreement. If the cause of
-    the error were gone, the operation would change the state for good.
+- Each operation after the snapshot is applied once, in index order. Every replica applies the same sequence (R7), so
+  what apply() returns or raises must depend on the operations alone.
+- Applying delays nothing else: it runs after the callback that committed, yields to the event loop after 5 ms (but at
+  least one operation), and leaves log cache misses to an executor.
+- Each applied operation gets a COMMIT in the log, with one append per batch or time slice. Operations that had a COMMIT
+  when the log was opened do not get another.
+- An exception that the machine's surroundings cause is not a result. The applier fails at that operation, which the
+  next start applies again.
+- A client's request is applied at most once (request_table.pyx). Its result is the response to that client.
+- A time slice in which an outcome is in doubt is delivered only once the witness has cleared it, except in a replay,
+  for which no proposer waits. A state on disk applies nothing further meanwhile, so that a restart can repeat the
+  operation. An error that is cleared without an agreement is still withheld from its caller (unconfirmed.py).
+- A state on disk is not given an operation again that it has rolled back with the group's agreement. If the cause of
+  the error were gone, the operation would change the state for good.
 """
 import asyncio
 import contextlib
@@ -139,7 +139,7 @@ class Witness(Protocol):
     """Compares an applier's outcomes with those of other members (comparison.py). It calls note_agreement()."""
 
     versions: Versions
-    rolled_back: dict[int, str]     # the outcomes of the operations of A7
+    rolled_back: dict[int, str]     # the outcomes of the operations that a state on disk has rolled back
 
     def record(self, index: int, outcome: str) -> None:
         """Note an outcome. The operations since the last call have succeeded."""
@@ -254,7 +254,7 @@ class MachineApplier(ApplierBase):
             self._task.cancel()
 
     def _failure_of(self, error: BaseException, index: int) -> Failure:
-        """Wrap an exception of apply() for its proposer. Raises it if it is this member's own (A4)."""
+        """Wrap an exception of apply() for its proposer. Raises it if it is this member's own."""
         if isinstance(error, asyncio.CancelledError):
             # A proposer that received the CancelledError itself would think that it had been cancelled.
             cause, error = error, RuntimeError("apply() was cancelled because something that it awaited was cancelled")
@@ -279,7 +279,7 @@ class MachineApplier(ApplierBase):
                 self._witness.record(index, outcome)
         return Failure(error)
 
-    # -- comparing with other members (A6) -----------------------------------------------------------------------------
+    # -- comparing with other members ----------------------------------------------------------------------------------
     def _outcome_of(self, error: BaseException) -> str:
         try:
             return error_outcome(error, getattr(self._users_machine, "error_fingerprint", lambda _: None)(error))
@@ -360,7 +360,7 @@ class MachineApplier(ApplierBase):
             return error
         return found.hex() if isinstance(found, bytes) else None if found is None else str(found)
 
-    # -- the requests of clients (A5) ----------------------------------------------------------------------------------
+    # -- the requests of clients ---------------------------------------------------------------------------------------
     def _retried(self, index: int) -> None:
         if self._witness is not None and index > self.commits_until:
             self._unconfirmed.note_retry(index, self._witness.record_retry(index))

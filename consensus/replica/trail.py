@@ -3,11 +3,11 @@ file beside the metadata. Operators read it to reconstruct events, also after a 
 
     2026-12-19T18:39:45.123Z <tab> won the election and became leader of term 4
 
-H1  Nothing waits for the file or depends on it. Its own threads write and sync it, so it delays no vote or log write. A
-    failure to write it is logged once.
-H2  It takes at most twice FILE_BYTES_MAX: a full file replaces the previous one.
-H3  An isolated member repeats its pre-election indefinitely. The repetitions are only counted, so that they do not push
-    out the events that led to them.
+- Nothing waits for the file or depends on it. Its own threads write and sync it, so it delays no vote or log write. A
+  failure to write it is logged once.
+- It takes at most twice FILE_BYTES_MAX: a full file replaces the previous one.
+- An isolated member repeats its pre-election indefinitely. The repetitions are only counted, so that they do not push
+  out the events that led to them.
 Each line also goes to the program's log. Runs in the event loop.
 """
 import asyncio

@@ -1,4 +1,4 @@
-"""The results that a leader withholds when it goes on without its followers' agreement (agreement.C3). Opens nothing.
+"""The results that a leader withholds when it goes on without its followers' agreement (agreement.py). Opens nothing.
 
 A proposer in this process goes on waiting for its error. A client gets `Timeout` and tries again, because the requests
 that have arrived together share one response. So its retries are withheld too, until the first attempt is agreed on.

@@ -1,10 +1,10 @@
 """The code versions of a group's members, and those that its operations have needed. Pure.
 
-N1  A leader refuses an operation that a voter would not know. A voter that is down counts with its last version.
-N2  A voter that states no version is trusted with the versions that the group has used. One that has never responded
-    is also trusted with the version that this member began with.
-N3  Each success raises a floor, below which no code may run, to its version or that of the oldest voter.
-N4  Version 1 sets no floor if code without versions has applied it: a program may number its old operations afterwards.
+- A leader refuses an operation that a voter would not know. A voter that is down counts with its last version.
+- A voter that states no version is trusted with the versions that the group has used. One that has never responded is
+  also trusted with the version that this member began with.
+- Each success raises a floor, below which no code may run, to its version or that of the oldest voter.
+- Version 1 sets no floor if code without versions has applied it: a program may number its old operations afterwards.
 """
 import operator
 from collections.abc import Collection, Iterable, Mapping
@@ -70,7 +70,7 @@ class Versions:
         return max((self.known.get(name, 0) for name in names), default=0)
 
     def obsolescence(self) -> StateDiverged | None:
-        """Return the error with which this member must stop if its code is too old (N3)."""
+        """Return the error with which this member must stop if its code is too old."""
         if not (beyond := [use for use in self.uses.values() if use.floor > self.own]):
             return None
         index = min(use.op_index for use in beyond)

@@ -9,11 +9,11 @@
 
 One Endpoint is one server process: its uuid, its listening socket, its connections to others. Many replicas share it.
 
-T1  Nothing is delivered from within `send`, `reply` or `start`: always from the loop, one at a time.
-T2  Each UpdateRequest sent has one outcome: an UpdateResponse, or a SendFailed. Vote requests and RunElection may have
-    none, which the core handles with its timeouts.
-T3  After `stop` nothing is delivered. Pending requests get an error.
-T4  Operations are encoded once per range, not once per peer.
+- Nothing is delivered from within `send`, `reply` or `start`: always from the loop, one at a time.
+- Each UpdateRequest sent has one outcome: an UpdateResponse, or a SendFailed. Vote requests and RunElection may have
+  none, which the core handles with its timeouts.
+- After `stop` nothing is delivered. Pending requests get an error.
+- Operations are encoded once per range, not once per peer.
 May not touch: files. Runs on one loop's thread.
 """
 import asyncio
@@ -205,7 +205,7 @@ class KrpcTransport:
         self._deliver: Deliver | None = None
         self._route: Route | None = None
         self._encoders: dict[str, wire.UpdateEncoder] = {}
-        # The operations that were encoded last (T4), and which they are: the first index and the last id (R5).
+        # The operations that were encoded last, and which they are: the first index and the last id (R5).
         self._ops_key: tuple[object, ...] | None = None
         self._ops: tuple[bytes, ...] = ()
         self.fast_path_wire = FastPathWire(endpoint.me, self.names, _UPDATE, self._options.update_timeout_s,
@@ -226,7 +226,7 @@ class KrpcTransport:
             raise
 
     async def stop(self) -> None:
-        """Stop delivering messages (T3)."""
+        """Stop delivering messages."""
         if self._route is not None:
             self._detach()
             await self.endpoint.stop()
@@ -256,7 +256,7 @@ class KrpcTransport:
                        self._options.vote_timeout_s)
 
     async def committed_config_of(self, peer: str, origin: Origin) -> tuple[Config, int] | None:
-        """Ask a peer of this group (origin.O4) for its committed config, and the term in which it leads that, or 0."""
+        """Ask a peer of this group for its committed config, and the term in which it leads that, or 0."""
         request = pb.GetConsensusStateRequestPB(dest_uuid=self.names.wire(peer), tablet_ids=[self.tablet_id.encode()])
         reply = await self.ask(peer, _GET_STATE, request.SerializeToString(), self._options.vote_timeout_s)
         if reply is not None:

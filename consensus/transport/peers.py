@@ -1,10 +1,10 @@
 """Outgoing RPCs to other servers: one channel for each, shared by all replicas of this server.
 
-P1  RPCs to an unreachable server are dropped, not queued. While a connection is being established, at most
-    EARLY_BYTES_MAX (or one RPC of any size) wait for it. Between two attempts, nothing waits.
-P2  Only the channel backs off (kudu_storage.rpc.channel). Nothing else here delays a retry.
-P3  An RPC that is not sent raises. One that is sent ends with exactly one `on_done`, called from the loop.
-P4  An address that the leader master has announced overrides those in Raft configs, which may be older.
+- RPCs to an unreachable server are dropped, not queued. While a connection is being established, at most
+  EARLY_BYTES_MAX (or one RPC of any size) wait for it. Between two attempts, nothing waits.
+- Only the channel backs off (kudu_storage.rpc.channel). Nothing else here delays a retry.
+- An RPC that is not sent raises. One that is sent ends with exactly one `on_done`, called from the loop.
+- An address that the leader master has announced overrides those in Raft configs, which may be older.
 May not touch: files. Runs on one loop's thread.
 """
 from collections.abc import Mapping
@@ -36,7 +36,7 @@ class Peers:
 
     def __init__(self, options: ConnectionOptions) -> None:
         self.options = options
-        self.announced: dict[str, str] = {}     # The master's addresses override those in Raft configs (P4).
+        self.announced: dict[str, str] = {}     # The master's addresses override those in Raft configs.
         self._addresses: dict[str, str] = {}
         self._channels: dict[str, Channel] = {}
         self._closing: list[Channel] = []
@@ -56,7 +56,7 @@ class Peers:
         self._closing = [channel for channel in self._closing if not _is_idle(channel)]
 
     async def announce(self, addresses: Mapping[str, str]) -> None:
-        """Take over addresses from the leader master (P4). RPCs to the old ones fail at once: that process is gone."""
+        """Take over addresses from the leader master. RPCs to the old ones fail at once: that process is gone."""
         self.announced.update(addresses)
         moved = {name: address for name, address in addresses.items() if self._addresses.get(name, address) != address}
         self._addresses.update(moved)
@@ -75,8 +75,8 @@ class Peers:
         return None if channel is None else channel.connection
 
     def start_call(self, to: str, method: Method, payload: Payload, on_done: OnDone, timeout_s: float) -> None:
-        """Start an RPC. Raises an RpcError if none of it will be sent (P1, P3), and InvalidArgument if it exceeds the
-        frame size limit."""
+        """Start an RPC. Raises an RpcError if none of it will be sent, and InvalidArgument if it exceeds the frame size
+        limit."""
         channel = self._channels.get(to)
         if channel is None:
             channel = self._channel(to)

@@ -1,8 +1,8 @@
 """Kudu's ConsensusService for the replicas of one server: dispatches each request to its replica.
 
-V1  A request that is for another server or an unknown tablet, or cannot be parsed, fails with Kudu's error codes and
-    reaches no replica.
-V2  Each request gets exactly one response: from here, from the replica's `reply`, or when its route is closed.
+- A request that is for another server or an unknown tablet, or cannot be parsed, fails with Kudu's error codes and
+  reaches no replica.
+- Each request gets exactly one response: from here, from the replica's `reply`, or when its route is closed.
 No Raft rule is here: the core decides whether a sender, term or config is acceptable.
 May not touch: files.
 """

@@ -6,13 +6,13 @@ beside ConsensusService.
     Install   32 tablet id | u32 snapshot's CRC-32C | u64 its size | u64 offset | u32 chunk's CRC-32C | the chunk
     response  u64: the bytes received so far, which is the full size once the snapshot is installed
 
-C1  An empty chunk asks how much has been received. So after any interruption a sender resumes behind the last chunk
-    that arrived. A different snapshot starts at 0.
-C2  Only received bytes take up space, whatever size was announced, and they wait in a Spool, not in memory. The
-    snapshot's checksum is verified before it is used.
-C3  A snapshot has at most SNAPSHOT_BYTES_MAX, and each replica receives one at a time.
-C4  A complete snapshot is confirmed only once more, for a sender that has lost the response. After that it is received
-    again, because the replica may have ignored it, as it does before its readmission.
+- An empty chunk asks how much has been received. So after any interruption a sender resumes behind the last chunk that
+  arrived. A different snapshot starts at 0.
+- Only received bytes take up space, whatever size was announced, and they wait in a Spool, not in memory. The
+  snapshot's checksum is verified before it is used.
+- A snapshot has at most SNAPSHOT_BYTES_MAX, and each replica receives one at a time.
+- A complete snapshot is confirmed only once more, for a sender that has lost the response. After that it is received
+  again, because the replica may have ignored it, as it does before its readmission.
 May not touch: files. Runs on one loop's thread.
 """
 import asyncio
@@ -85,7 +85,7 @@ class Inbox:
         async with self._lock:
             here = self._size if piece.snapshot_id == self._snapshot_id else 0
             if here == piece.snapshot_id.size:
-                self._snapshot_id = None  # It is confirmed only once more, since the replica may have ignored it (C4).
+                self._snapshot_id = None  # It is confirmed only once more, since the replica may have ignored it.
             if here == piece.snapshot_id.size or not piece.data:
                 return here
             if piece.offset != here or here + len(piece.data) > piece.snapshot_id.size:
@@ -175,7 +175,7 @@ class CopyingTransport(KrpcTransport):
         await super().stop()
 
     async def copy(self, to: str, data: bytes) -> None:
-        """Send a snapshot and wait until it is installed, resuming any earlier attempt (C1). Raises RpcError."""
+        """Send a snapshot and wait until it is installed, resuming any earlier attempt. Raises RpcError."""
         whole = SnapshotId(await in_thread(crc32c, data), len(data))
         offset = await self._send_piece(to, SnapshotChunk(self.tablet_id, whole, 0, b""))
         while offset < len(data):

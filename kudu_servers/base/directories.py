@@ -1,9 +1,9 @@
 """A server's directories at startup: formatted if they are new, checked, and locked. Does blocking I/O.
 
-D1  The WAL and metadata directories are formatted only if all directories are empty: a server that started with its old
-    UUID but without its logs or votes would break Raft's guarantees. Data directories can be added.
-D2  The top-level directories lose the permissions in --umask, which keeps other users from rows and the masters' keys.
-    Only the command sets the process's umask (process.py), since a server may be embedded in another program.
+- The WAL and metadata directories are formatted only if all directories are empty: a server that started with its old
+  UUID but without its logs or votes would break Raft's guarantees. Data directories can be added.
+- The top-level directories lose the permissions in --umask, which keeps other users from rows and the masters' keys.
+  Only the command sets the process's umask (process.py), since a server may be embedded in another program.
 """
 import logging
 import os

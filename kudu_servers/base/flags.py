@@ -1,14 +1,14 @@
 """A server's flags, in the spellings of gflags: `--name=value`, `-name value`, `--name`, `--noname`, `--flagfile=FILE`.
 
- F1  The last value of a flag wins. A flag file is expanded at the position where it is named.
- F2  An unknown flag is a warning, so that Apache Kudu's command lines keep working. A value that demands what this
-     server lacks is an error: a server must not run without the protection that it was asked for. So is a
-     misspelling of such a flag, of a sensitive one, or of one that protects.
- F3  A line of a flag file that cannot be a flag is an error with its number. gflags would skip all that follows it.
- F4  As in Kudu, any flag can be changed by force. If the server reads that flag only when it starts, the new value is
-     shown but never used, so that no part of the server acts on a value that the other parts do not know.
- F5  A number that Kudu accepts for a size, a time or a count does not keep the server from starting. If the server does
-     not support it, it uses the nearest number that it does, and warns.
+- The last value of a flag wins. A flag file is expanded at the position where it is named.
+- An unknown flag is a warning, so that Apache Kudu's command lines keep working. A value that demands what this server
+  lacks is an error: a server must not run without the protection that it was asked for. So is a misspelling of such a
+  flag, of a sensitive one, or of one that protects.
+- A line of a flag file that cannot be a flag is an error with its number. gflags would skip all that follows it.
+- As in Kudu, any flag can be changed by force. If the server reads that flag only when it starts, the new value is
+  shown but never used, so that no part of the server acts on a value that the other parts do not know.
+- A number that Kudu accepts for a size, a time or a count does not keep the server from starting. If the server does
+  not support it, it uses the nearest number that it does, and warns.
 Reads flag files, nothing else.
 """
 import codecs
@@ -48,13 +48,13 @@ class Flag:
         help: Empty for a flag that is accepted but has no effect here.
         least, most: The supported range of a number.
         choices: The allowed texts, in lower case. Empty allows any.
-        accepts: The wider range of numbers that Kudu accepts, which is clamped to the supported one (F5).
+        accepts: The wider range of numbers that Kudu accepts, which is clamped to the supported one.
         runtime: SetFlag may change it.
-        forceable: SetFlag changes it only by force, and the change takes effect (F4).
+        forceable: SetFlag changes it only by force, and the change takes effect.
         sensitive: --redact hides its value.
         public_form: Returns a value without the secrets that it may have. Only that form is ever shown.
         protects: It is a security setting.
-        lacking: The missing feature that a value other than the default or the choices would need (F2).
+        lacking: The missing feature that a value other than the default or the choices would need.
     """
 
     name: str
@@ -102,7 +102,7 @@ class Flag:
         return number
 
     def nearest_supported(self, value: Value) -> Value:
-        """Clamp a number to the range that this server supports (F5)."""
+        """Clamp a number to the range that this server supports."""
         if isinstance(value, (bool, str)):
             return value
         return type(value)(min(max(value, self.least), self.most))
@@ -111,7 +111,7 @@ class Flag:
         return InvalidArgument(f"--{self.name} takes {wanted}, not {self.public_form(text)!r:.80}")
 
     def check_supported(self, value: Value) -> None:
-        """Raise Unsupported if the value needs a feature that this server lacks (F2)."""
+        """Raise Unsupported if the value needs a feature that this server lacks."""
         if self.lacking and value != self.default and value not in self.choices:
             other = " or ".join(filter(None, self.choices)) or "omitting the flag"
             shown = REDACTED if self.sensitive else text_of(value)
@@ -136,7 +136,7 @@ class Flags:
         self.implied: dict[str, Value] = {}                 # Values that take the place of defaults.
         self.warnings: list[str] = []
         self.checks: list[Callable[[Flags], None]] = []     # each raises InvalidArgument for inconsistent values
-        self._unused: dict[str, Value] = {}                 # Forced values that are shown, but never used (F4).
+        self._unused: dict[str, Value] = {}                 # Forced values that are shown, but never used.
         self._watchers: list[tuple[Callable[[], None], Collection[str]]] = []
         self._file_count = 0
         for name, text in self._pairs(arguments):
@@ -159,7 +159,7 @@ class Flags:
         return name in self.given or name in self._unused or self[name] != self.known[name].default
 
     def latest(self, name: str) -> Value:
-        """The value that was set last, whether or not the server uses it (F4)."""
+        """The value that was set last, whether or not the server uses it."""
         return self._unused[name] if name in self._unused else self.given.get(name, self[name])
 
     def shown(self, name: str, redacts: bool) -> str:
@@ -247,7 +247,7 @@ class Flags:
             self._take_environment(_items(text), must_be_there=name == "fromenv")
 
     def _ignore_unknown(self, name: str) -> None:
-        """Warn about an unknown flag, or raise InvalidArgument if it looks like a misspelled security flag (F2)."""
+        """Warn about an unknown flag, or raise InvalidArgument if it looks like a misspelled security flag."""
         if name.lower() in self.known:
             raise InvalidArgument(f"--{name} must be written in lower case: --{name.lower()}")
         meant = self._closest(name)

@@ -1,15 +1,15 @@
 """--memory_limit_hard_bytes: divides a server's memory among its parts, and keeps its process within it.
 
-L1  The budget of unflushed rows is what everything else leaves of the limit, by the kernel's count. So any growth,
-    whether or not it is accounted for, leads to flushes and then holds writes (tablet_replica/memory_gate.py).
-L2  Rows keep a sixteenth of the limit, so that memory which no flush can free slows writes but never stops them.
-L3  Freed memory is kept for reuse, because page faults cost. It is returned to the kernel when others need it.
-    The pools of buffers are also emptied once a minute: a busy server refills them at once, and an idle one shrinks.
-L4  The limit covers only unflushed rows and the block cache if the server runs inside another program, or if it is
-    too low for a process.
-L5  A flush needs memory before it frees any. Rows leave room for it, unless the margin suffices, as for few columns.
-L6  Memory that is set aside for the block cache is no reason to refuse a scan. Once rows are down to their sixteenth,
-    the cache stops growing, except for its first quarter.
+- The budget of unflushed rows is what everything else leaves of the limit, by the kernel's count. So any growth,
+  whether or not it is accounted for, leads to flushes and then holds writes (tablet_replica/memory_gate.py).
+- Rows keep a sixteenth of the limit, so that memory which no flush can free slows writes but never stops them.
+- Freed memory is kept for reuse, because page faults cost. It is returned to the kernel when others need it. The pools
+  of buffers are also emptied once a minute: a busy server refills them at once, and an idle one shrinks.
+- The limit covers only unflushed rows and the block cache if the server runs inside another program, or if it is too
+  low for a process.
+- A flush needs memory before it frees any. Rows leave room for it, unless the margin suffices, as for few columns.
+- Memory that is set aside for the block cache is no reason to refuse a scan. Once rows are down to their sixteenth, the
+  cache stops growing, except for its first quarter.
 Runs on one loop's thread, except for the methods that say otherwise.
 """
 import asyncio
@@ -51,7 +51,7 @@ class MemoryLimit:
     """The memory limit of one server. Implements memory_gate.Process.
 
     Attributes:
-        limit_bytes: The limit of the process, or 0 if it has none (L4).
+        limit_bytes: The limit of the process, or 0 if it has none.
         process: Set before start() if the process runs nothing but this server.
     """
 
@@ -91,7 +91,7 @@ class MemoryLimit:
     def free_bytes(self) -> int:
         """Measure how much the process may still allocate, not counting what its block cache is yet to take.
 
-        Spare chunks count as free, and are unmapped as soon as their place is needed (L3). Any thread may call it.
+        Spare chunks count as free, and are unmapped as soon as their place is needed. Any thread may call it.
         """
         assert self.process is not None
         spare, cached = arena.spare_bytes(), self._cached_bytes()
@@ -101,7 +101,7 @@ class MemoryLimit:
         return free + spare
 
     def lendable_bytes(self) -> int:
-        """Return how much of what free_bytes() leaves to the block cache it can do without (L6)."""
+        """Return how much of what free_bytes() leaves to the block cache it can do without."""
         return max(0, self.cache_bytes - max(self._cached_bytes(), self.cache_bytes // 4))
 
     # -- shares --------------------------------------------------------------------------------------------------------
@@ -144,7 +144,7 @@ class MemoryLimit:
         return 0 if self._shared is None else self._shared.cache.stats()["bytes"]
 
     def _limit_block_cache(self, is_tight: bool) -> None:
-        """Stop the cache's growth when rows are down to their share, so that scans need not be refused (L6)."""
+        """Stop the cache's growth when rows are down to their share, so that scans need not be refused."""
         if self._shared is not None:
             lacking_bytes = self.limit_bytes // 16 - self._scheduler.used_bytes - self.free_bytes() if is_tight else 0
             self._shared.cache.resize(max(self.cache_bytes - max(0, lacking_bytes), self.cache_bytes // 4))
@@ -155,11 +155,11 @@ class MemoryLimit:
                                                     (self.limit_bytes or _NO_LIMIT) // 16)
 
     def _rows_budget(self, rows_bytes: int) -> int:
-        """L1, L2 and L5. Any thread may call it."""
+        """Return the budget of unflushed rows: what all else leaves of the limit. Any thread may call it."""
         flush_bytes = max(0, self._scheduler.writer_bytes - self._margin_bytes // 2)
         return max(rows_bytes + self.free_bytes() - self.gate.scan_bytes - flush_bytes, self.limit_bytes // 16)
 
-    # -- returning memory to the kernel (L3) ---------------------------------------------------------------------------
+    # -- returning memory to the kernel --------------------------------------------------------------------------------
     async def _run(self, process: ProcessMemory) -> None:
         """Notice what grows without a request, such as a compaction, and give back what is no longer used."""
         now = asyncio.get_running_loop().time

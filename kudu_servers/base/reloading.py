@@ -1,8 +1,8 @@
 """Reloads files that an operator replaces while the server runs, such as certificates.
 
-L1  A reload that fails changes nothing. It is retried until it succeeds, even if the files stay as they are.
-L2  A change is loaded once the files have been the same for one interval, and the result is dropped if they change
-    while they are read. A writer that does not pause is therefore never caught halfway.
+- A reload that fails changes nothing. It is retried until it succeeds, even if the files stay as they are.
+- A change is loaded once the files have been the same for one interval, and the result is dropped if they change while
+  they are read. A writer that does not pause is therefore never caught halfway.
 The files are polled, because inotify misses changes on network file systems and swaps of a parent's symbolic link.
 Runs on one loop's thread; an executor does the file I/O.
 """
@@ -70,7 +70,7 @@ class Watch[Loaded]:
     async def _reload(self) -> None:
         self._tried = self._seen
         value = await in_thread(self._load)
-        if await in_thread(self._versions) != self._tried:      # The files changed while they were read (L2).
+        if await in_thread(self._versions) != self._tried:      # The files changed while they were read.
             self._tried = []
             return
         self._adopt(value)

@@ -1,10 +1,10 @@
 """--authz_policy_file: decides who may use which table, and what a user's authorization token grants.
 
- A1  Superusers and the service user are exempt, so no policy hides a table from ksck or stops the doctor's probes.
- A2  A request is checked against the same state of the catalog that serves it: a change under the leader's lock, and a
-     lookup without yielding to the event loop.
- A3  A user without METADATA gets the same error whether or not a name is in use, and learns no name from an ID.
- A4  A master that cannot load its policy does not start. One that cannot reload it keeps the last good one.
+- Superusers and the service user are exempt, so no policy hides a table from ksck or stops the doctor's probes.
+- A request is checked against the same state of the catalog that serves it: a change under the leader's lock, and a
+  lookup without yielding to the event loop.
+- A user without METADATA gets the same error whether or not a name is in use, and learns no name from an ID.
+- A master that cannot load its policy does not start. One that cannot reload it keeps the last good one.
 Runs on the event loop; an executor reads the file.
 """
 from collections.abc import Iterable, Iterator
@@ -43,7 +43,7 @@ class Authorizer:
 
     # -- the policy ----------------------------------------------------------------------------------------------------
     async def open(self) -> None:
-        """Load the policy before the master listens (A4). Raises InvalidArgument or Unsupported."""
+        """Load the policy before the master listens. Raises InvalidArgument or Unsupported."""
         base = self._base
         if not base.flags[FLAG]:
             return
@@ -93,14 +93,14 @@ class Authorizer:
             yield f"The {enforcement_warning(server)}."
 
     def privileges_of(self, user: str) -> Privileges | None:
-        """Return the user's privileges, or None if no policy restricts the user (A1)."""
+        """Return the user's privileges, or None if no policy restricts the user."""
         if self._watch is None or self._base.access.is_trusted(user):
             return None
         return Privileges(self._watch.value, user)
 
     # -- requests ------------------------------------------------------------------------------------------------------
     def check(self, user: str, catalog: Catalog, request: Any) -> None:
-        """Raise MasterRefusal unless the user may make this request about tables (A2)."""
+        """Raise MasterRefusal unless the user may make this request about tables."""
         privileges = self.privileges_of(user)
         if privileges is None or isinstance(request, pb.ListTablesRequestPB | pb.ListInFlightTablesRequestPB):
             return
@@ -134,7 +134,7 @@ class Authorizer:
                 response.tables[index].ClearField("live_row_count")
 
     def hides_tables(self, user: str, catalog: Catalog) -> bool:
-        """Return whether filter() removes a table that should have backups. That reveals no name (A3)."""
+        """Return whether filter() removes a table that should have backups. That reveals no name."""
         privileges = self.privileges_of(user)
         return privileges is not None and any(
             not (is_soft_deleted(table.entry) or is_internal(table.name)
@@ -175,7 +175,7 @@ def _require(privileges: Privileges, needs: Iterable[Need]) -> None:
 
 def _require_visible(privileges: Privileges, table: Resource, description: str) -> None:
     if not privileges.allows(Action.METADATA, table):
-        # The error must not show whether the table exists (A3).
+        # The error must not show whether the table exists.
         raise _denial(privileges, Action.METADATA, description)
 
 

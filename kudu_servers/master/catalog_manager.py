@@ -2,13 +2,13 @@
 
     no replica --created or copied--> follower <--> leader: one `Leader` for each term
         ^                                ^--reopened-- failed on a disk error
-        └--set aside-- corrupt or diverged, once it is no voter (master/joining.J3); a single master exits instead
+        └--set aside-- corrupt or diverged, once it is no voter (master/joining.py); a single master exits instead
 
- S1  A leader serves requests only after it has applied and loaded everything that earlier terms wrote.
- S2  A single master keeps serving lookups while its disk is full, since no other master can have changed the catalog.
- S3  Only a member of the masters' configuration can write to the catalog or replace it by a copy (master/peers.P1).
- S4  A leader serves a request about tables only once a majority has confirmed it. One that is cut off or was paused
-     would otherwise deny the tables and ranges that its successor has created.
+- A leader serves requests only after it has applied and loaded everything that earlier terms wrote.
+- A single master keeps serving lookups while its disk is full, since no other master can have changed the catalog.
+- Only a member of the masters' configuration can write to the catalog or replace it by a copy.
+- A leader serves a request about tables only once a majority has confirmed it. One that is cut off or was paused would
+  otherwise deny the tables and ranges that its successor has created.
 Runs on the event loop; an executor does the file I/O.
 """
 import asyncio
@@ -92,7 +92,7 @@ class CatalogManager:
 
     @property
     def leader(self) -> Leader | None:
-        """The `Leader` that serves lookups on this master (S2), or None."""
+        """The `Leader` that serves lookups on this master, or None."""
         leader = self._leader
         return leader if leader is not None and (leader.leads or self._is_alone) else None
 
@@ -129,7 +129,7 @@ class CatalogManager:
                           f"{self.tablet.member.raft.state.leader_id or 'not known'}", AppStatus.ILLEGAL_STATE)
 
     async def confirmed_leader(self) -> Leader:
-        """Like leading(), but no other master has changed the catalog before this call (S4)."""
+        """Like leading(), but no other master has changed the catalog before this call."""
         leader = self.leading()
         if not self._is_alone:
             try:
@@ -206,7 +206,7 @@ class CatalogManager:
     async def start_tablet_copy(self, request: CopyRequest) -> CopyDenial | None:
         if self._is_alone or self._peers.refusal(request.source_uuid) is not None:
             raise InvalidArgument("the system catalog can be copied only from a master in this master's Raft "
-                                  "configuration")      # Only a member may replace the catalog (S3).
+                                  "configuration")      # Only a member may replace the catalog.
         if self._needs_admission() and not self.joining.is_admitted:
             return CopyDenial.UNDER_WAY
         return await self.manager.start_tablet_copy(request)
@@ -227,7 +227,7 @@ class CatalogManager:
         return [*stored, *self.group.listed] if self.group.are_seeds else self.group.listed or stored
 
     def _needs_admission(self) -> bool:
-        """Whether this master cannot vote by all that it has promised, and needs a copy (master/joining.J3)."""
+        """Whether this master cannot vote by all that it has promised, and needs a copy."""
         replica = self.manager.replicas.get(MASTERS_TABLET)
         if replica is None:
             return True

@@ -1,11 +1,11 @@
 """The masters' Raft configuration: adding, replacing and removing masters, and asking them about themselves.
 
- G1  The stored configuration is authoritative. --master_addresses may name one more master, which is about to join.
-     With --master_addresses_are_seeds, it may name any.
- G2  An address belongs to the master that responds there. If that has a new UUID, as after the loss of its disk, it
-     takes the place of the former one as a non-voter, in one change that the other voters must commit.
- G3  A master that a recovery has given up is represented by a non-voter with a UUID that is derived from its own. So
-     an empty master at its address takes that place, and one that still has its files can tell that they are outdated.
+- The stored configuration is authoritative. --master_addresses may name one more master, which is about to join. With
+  --master_addresses_are_seeds, it may name any.
+- An address belongs to the master that responds there. If that has a new UUID, as after the loss of its disk, it takes
+  the place of the former one as a non-voter, in one change that the other voters must commit.
+- A master that a recovery has given up is represented by a non-voter with a UUID that is derived from its own. So an
+  empty master at its address takes that place, and one that still has its files can tell that they are outdated.
 May not touch: files. Runs on the event loop.
 """
 import contextlib
@@ -81,7 +81,7 @@ class Group:
             check_callable(address, "a master")
 
     def fits(self, addresses: Iterable[str]) -> bool:
-        """Return whether --master_addresses names these masters, and at most one more (G1)."""
+        """Return whether --master_addresses names these masters, and at most one more."""
         members, listed = spelled(addresses), spelled(self.listed)
         return self.are_seeds or (members <= listed and len(listed - members) < 2)
 
@@ -118,7 +118,7 @@ class Group:
         return entry(**{field.name: value for field, value in response.ListFields()})
 
     async def add(self, tablet: ReplicatedTablet, address: str, cluster_id: str) -> None:
-        """Add a master as a non-voter that is promoted once it has caught up, in place of a former one there (G2).
+        """Add a master as a non-voter that is promoted once it has caught up, in place of a former one there.
 
         Raises MasterRefusal, CallRefused or InvalidArgument.
         """
@@ -185,7 +185,7 @@ def host_port(address: str) -> pb.HostPortPB.Fields:
 
 
 def placeholder_of(uuid: str) -> str:
-    """Return the UUID that represents a master after a recovery has given it up (G3)."""
+    """Return the UUID that represents a master after a recovery has given it up."""
     return hashlib.sha256(f"given up {uuid}".encode()).hexdigest()[:32]
 
 

@@ -1,17 +1,17 @@
 """How a master becomes a voter: it founds a cluster with the others, joins theirs, or returns after a loss of files.
 
- J1  A cluster is founded only when every master in --master_addresses says that it has no catalog, and none has a
-     different list. So all write the same initial configuration. One that is opening its catalog, or has failed to, is
-     waited for like one that does not respond.
- J2  A master that is named in an initial configuration starts with an empty catalog only if it cannot have had one:
-     its UUID is new, or no master has seen an election.
- J3  Any other master without a catalog gets a copy, and only after the leader has committed a configuration in which
-     it is no voter. That takes a majority of the others, so nothing depends on the votes and operations that it has
-     forgotten. The leader promotes it once it has caught up.
- J4  A master that has an intact catalog asks only for the place of another UUID at its own address, as when its disk is
-     mounted again. So one that an operator has removed stays out.
- J5  With --master_addresses_are_seeds, the survey also covers the masters that others name. So an outdated flag founds
-     no second cluster. A master without a catalog asks only for the place at its own address, and otherwise waits.
+- A cluster is founded only when every master in --master_addresses says that it has no catalog, and none has a
+  different list. So all write the same initial configuration. One that is opening its catalog, or has failed to, is
+  waited for like one that does not respond.
+- A master that is named in an initial configuration starts with an empty catalog only if it cannot have had one: its
+  UUID is new, or no master has seen an election.
+- Any other master without a catalog gets a copy, and only after the leader has committed a configuration in which it is
+  no voter. That takes a majority of the others, so nothing depends on the votes and operations that it has forgotten.
+  The leader promotes it once it has caught up.
+- A master that has an intact catalog asks only for the place of another UUID at its own address, as when its disk is
+  mounted again. So one that an operator has removed stays out.
+- With --master_addresses_are_seeds, the survey also covers the masters that others name. So an outdated flag founds no
+  second cluster. A master without a catalog asks only for the place at its own address, and otherwise waits.
 May not touch: files. Runs on the event loop.
 """
 import asyncio
@@ -45,7 +45,7 @@ class Joining:
 
     Attributes:
         trouble: What this master is waiting for, or None.
-        is_admitted: Whether a leader has let it get a copy of the catalog (J3).
+        is_admitted: Whether a leader has let it get a copy of the catalog.
         is_asking: Whether the leader is being asked to add it, and will ask for its UUID in turn.
         may_found: False if the owner knows that this master's cluster exists already.
     """
@@ -71,7 +71,7 @@ class Joining:
         listed, flags = self._group.listed, self._base.flags
         if len(listed) < 2 and not self._group.are_seeds:
             return initial_config({self._base.uuid.encode(): "".join(listed)})
-        if len(listed) == 1:        # Tablet servers may yet name other masters (J5).
+        if len(listed) == 1:        # Tablet servers may yet name other masters.
             await asyncio.sleep(_HEARTBEAT_WAIT_S)
         loop = asyncio.get_running_loop()
         began = loop.time()
@@ -114,7 +114,7 @@ class Joining:
                                           f"but this one has {','.join(listed)}", advice=SAME_LIST)
 
     def _founding_config(self, survey: Survey, has_new_uuid: bool) -> pb.RaftConfigPB | None:
-        """Return the initial configuration, if this master may start with an empty catalog (J1, J2)."""
+        """Return the initial configuration, if this master may start with an empty catalog."""
         if not survey.configs:
             is_agreed = self.may_found and not survey.unknown
             return initial_config({one.uuid: one.address for one in survey.masters}) if is_agreed else None
@@ -127,13 +127,13 @@ class Joining:
 
     # -- while it runs -------------------------------------------------------------------------------------------------
     async def ask_for_copy(self, addresses: Collection[str]) -> None:
-        """Make one attempt to be admitted for a copy of the catalog (J3)."""
+        """Make one attempt to be admitted for a copy of the catalog."""
         await self._ask_for_copy(await take_survey(self._base, self._group, addresses))
 
     async def reclaim_address(self, addresses: Collection[str], is_own_cluster: Callable[[str], bool]) -> None:
-        """Make one attempt to take the place of another UUID at this master's address, if there is one (J4).
+        """Make one attempt to take the place of another UUID at this master's address, if there is one.
 
-        Raises InvalidArgument if a recovery has given this master up (master/group.G3).
+        Raises InvalidArgument if a recovery has given this master up.
         """
         survey, me = await take_survey(self._base, self._group, addresses), self._base.uuid.encode()
         leader, own = survey.leader, survey.address_of(me)
@@ -154,7 +154,7 @@ class Joining:
         if leader is None or leader.config is None or own is None:
             refusal: str | None = self._why_no_leader(survey, own)
         elif (peer := peer_of(leader.config, me)) is None:
-            # With seeds, it asks only for the place at its own address (J5).
+            # With seeds, it asks only for the place at its own address.
             is_stranger = self._group.are_seeds and not _predecessor(leader, own, me)
             refusal = "it is no member, and waits to be added" if is_stranger else await self._ask_to_add(leader, own)
         elif peer.member_type == MemberType.VOTER:

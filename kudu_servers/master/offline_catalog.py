@@ -1,11 +1,11 @@
 """Writes reconstructed tables into the system catalog of a stopped master. Does blocking I/O; opens no socket.
 
- O1  Entries are appended to the catalog's log without a COMMIT, in a term of their own. The master is the only voter,
-     so it commits them when it starts, before it loads the catalog.
- O2  A new catalog is built in a temporary directory and installed by tablet copy. A crash leaves no replica, or one
-     that is COPYING, which no master serves and the next run replaces.
- O3  An existing catalog is changed by one operation, which is atomic.
- O4  A table that keeps its ID keeps the entries of its dropped tablets, which an absent server may still have.
+- Entries are appended to the catalog's log without a COMMIT, in a term of their own. The master is the only voter, so
+  it commits them when it starts, before it loads the catalog.
+- A new catalog is built in a temporary directory and installed by tablet copy. A crash leaves no replica, or one that
+  is COPYING, which no master serves and the next run replaces.
+- An existing catalog is changed by one operation, which is atomic.
+- A table that keeps its ID keeps the entries of its dropped tablets, which an absent server may still have.
 """
 import asyncio
 import os
@@ -65,7 +65,7 @@ def check_no_catalog(roots: ServerRoots) -> None:
 
 
 def check_own_catalog(roots: ServerRoots) -> None:
-    """Raise an error unless the directories hold the catalog of a stopped master that is the only one (O1)."""
+    """Raise an error unless the directories hold the catalog of a stopped master that is the only one."""
     uuid = server_instance(roots).uuid
     with locked(roots):
         files = roots.tablet(MASTERS_TABLET)
@@ -80,7 +80,7 @@ def check_own_catalog(roots: ServerRoots) -> None:
 
 def create_catalog(roots: ServerRoots, rebuilt: Rebuilt, *, disk: Disk | None = None,
                    key: WrappedKey | None = None) -> None:
-    """Format new directories with `key`, and install a catalog with these tables for a single master (O2)."""
+    """Format new directories with `key`, and install a catalog with these tables for a single master."""
     changes = _additions(rebuilt)
     requests = [write_request(changes[first:first + _ENTRIES_PER_OPERATION], _check_size)
                 for first in range(0, len(changes), _ENTRIES_PER_OPERATION)]
@@ -100,7 +100,7 @@ def create_catalog(roots: ServerRoots, rebuilt: Rebuilt, *, disk: Disk | None = 
 
 
 def update_catalog(roots: ServerRoots, rebuilt: Rebuilt) -> None:
-    """Replace the tables of these names or IDs in an existing catalog (O3). They keep their owners and settings."""
+    """Replace the tables of these names or IDs in an existing catalog. They keep their owners and settings."""
     with stopped_server(roots, read_only=False) as blocks:
         replay = replay_files(roots.tablet(MASTERS_TABLET), include_pending=True, blocks=blocks, with_checksum=False)
         if replay.tablet is None or replay.report.problems:
@@ -122,7 +122,7 @@ def update_catalog(roots: ServerRoots, rebuilt: Rebuilt) -> None:
         obsolete_markers = set(map(marker_id, rebuilt.tablets))
 
         def stays(tablet_id: bytes, old: pb.SysTabletsEntryPB) -> bool:
-            """O4. Masters delete such a tablet's replicas, so not one that is left out, or whose table returns."""
+            """Keep a dropped tablet, whose replicas masters delete, unless it is left out or its table returns."""
             return old.state in GONE and old.table_id in rebuilt.tables and tablet_id not in obsolete_markers \
                 and marker_id(tablet_id) not in rebuilt.markers and not old.state_msg.startswith(b"Table deleted")
 
@@ -145,7 +145,7 @@ def _check_size(kind: Entry, size_bytes: int) -> None:
 
 
 def _append(roots: ServerRoots, requests: Sequence[pb.WriteRequestPB]) -> None:
-    """Begin a term as the catalog's only voter, and durably log the writes in it (O1)."""
+    """Begin a term as the catalog's only voter, and durably log the writes in it."""
     cmeta_path = roots.metadata_root / CONSENSUS_META / MASTERS_TABLET
     with Log.open(roots.wal_root / WALS / MASTERS_TABLET, create=True, tablet_id=MASTERS_TABLET,
                   schema=from_message(new_superblock()).schema) as log:

@@ -4,8 +4,8 @@ Masters that lost their directories can create a new Raft group that includes a 
 start over, so the survivor would mistake the new operations for a continuation of its own log. But a master that the
 survivor does not know may also have been added to its own group while it was down.
 
- P1  A master that is not in the local configuration is rejected until a master of this cluster has it in its own. Such
-     a witness is a member of the local configuration, or has the same cluster id.
+A master that is not in the local configuration is rejected until a master of this cluster has it in its own. Such a
+witness is a member of the local configuration, or has the same cluster id.
 May not touch: files. Runs on the event loop.
 """
 import asyncio

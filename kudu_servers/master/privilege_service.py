@@ -53,7 +53,7 @@ class PrivilegeService:
         if message.with_hidden_tables:
             response.has_hidden_tables = self._authorizer.hides_tables(caller, catalog)
         own = self._authorizer.privileges_of(caller)
-        # An error about a column must not reveal a hidden table (master/authorization.A3).
+        # An error about a column must not reveal a hidden table.
         is_visible = own is None or own.allows(Action.METADATA, table)
         if is_visible and table.columns and (unknown := set(columns) - {column.name for column in table.columns}):
             raise MasterRefusal(f"table {table.name!r} has no column {min(unknown)!r}", AppStatus.NOT_FOUND)

@@ -1,10 +1,10 @@
 """Masters at new addresses, with --master_addresses_are_seeds.
 
- M1  A master whose configuration has another address for it may be a copy of one that still runs there. It starts no
-     election, and does not change that address, while another process with its UUID responds.
- M2  A master that has moved has the leader write its address into the configuration.
- M3  If no majority is left at the configuration's addresses, no leader can do that. So each master looks for its peers
-     at the seeds and at the addresses that they announce, and calls them there until the configuration has those.
+- A master whose configuration has another address for it may be a copy of one that still runs there. It starts no
+  election, and does not change that address, while another process with its UUID responds.
+- A master that has moved has the leader write its address into the configuration.
+- If no majority is left at the configuration's addresses, no leader can do that. So each master looks for its peers at
+  the seeds and at the addresses that they announce, and calls them there until the configuration has those.
 May not touch: files. Runs on the event loop.
 """
 import asyncio
@@ -78,7 +78,7 @@ class Relocation:
                 await self._announce_address(survey, members)
 
     def _note_rival(self, survey: Survey) -> None:
-        """Note another process with this master's UUID, beside which it must start no election (M1)."""
+        """Note another process with this master's UUID, beside which it must start no election."""
         me, seqno = self._base.uuid.encode(), self._base.endpoint.instance_seqno
         rival = next((one for one in survey.masters if one.uuid == me and one.instance_seqno != seqno), None)
         trouble = None if rival is None else f"its directory is a copy of that of the master at {rival.address}"
@@ -87,7 +87,7 @@ class Relocation:
         self.trouble = trouble
 
     async def _follow_peers(self, survey: Survey, members: Mapping[str, str]) -> None:
-        """M3. The survey lists the configuration's addresses first, so a peer that responds there has not moved."""
+        """Find the peers that have moved. One that responds at its address in the configuration has not."""
         peers = self._base.endpoint.peers
         found = {uuid: survey.address_of(uuid.encode()) or address for uuid, address in members.items()
                  if address and uuid != self._base.uuid}
@@ -95,7 +95,7 @@ class Relocation:
         peers.announced = {uuid: address for uuid, address in found.items() if address != members[uuid]}
 
     async def _ask_for_new_address(self, survey: Survey) -> None:
-        """Have the leader write this master's new address into the configuration (M2)."""
+        """Have the leader write this master's new address into the configuration."""
         leader, me = survey.leader, self._base.uuid.encode()
         if leader is not None and leader.config is not None and peer_of(leader.config, me) is not None:
             with contextlib.suppress(RpcError):
@@ -107,7 +107,7 @@ class Relocation:
                     _log.info("the masters' Raft configuration now has this master's address %s", self._address)
 
     async def _announce_address(self, survey: Survey, members: Mapping[str, str]) -> None:
-        """Tell the peers, whose seeds may lack the address, and whose logs may let only them win an election (M3)."""
+        """Tell the peers, whose seeds may lack the address, and whose logs may let only them win an election."""
         for one in survey.masters:
             if one.uuid.decode("latin-1") in members.keys() - {self._base.uuid}:
                 with contextlib.suppress(RpcError):

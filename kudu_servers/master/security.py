@@ -1,13 +1,13 @@
 """The cluster's certificate authority (CA) and token signing keys, stored in the catalog in Kudu's format.
 
- M1  A key signs only after it was read back from the catalog, so every later leader honours its signatures.
- M2  Only refresh() accesses the catalog, and it is cancelled when the master's role changes. So a former leader never
-     overwrites its successor's keys.
- M3  A token is issued only over a confidential connection. A caller that authenticated with a token or a JWT gets
-     neither a token nor a certificate, since either would outlive what it presented.
- M4  A master without keys of its own does none of this until a caller needs it (keyring.K2).
- M5  Callers wait for the renewal of an expired CA. A client keeps the CA that came with its token, and would trust no
-     server.
+- A key signs only after it was read back from the catalog, so every later leader honours its signatures.
+- Only refresh() accesses the catalog, and it is cancelled when the master's role changes. So a former leader never
+  overwrites its successor's keys.
+- A token is issued only over a confidential connection. A caller that authenticated with a token or a JWT gets neither
+  a token nor a certificate, since either would outlive what it presented.
+- A master without keys of its own does none of this until a caller needs it (keyring.py).
+- Callers wait for the renewal of an expired CA. A client keeps the CA that came with its token, and would trust no
+  server.
 Runs on the event loop; an executor generates and loads private keys.
 """
 import logging
@@ -37,7 +37,7 @@ lazy from kudu_servers.security.tokens import Rotation, SigningKey
 _CA_ID: Final = b"root-ca-info"
 _PASSWORD_FLAGS: Final = ("ipki_private_key_password_cmd", "tsk_private_key_password_cmd")
 _TOKEN_FLAGS: Final = ("authn_token_validity_seconds", "authz_token_validity_seconds", "tsk_rotation_seconds")
-_BEARER_CREDENTIALS: Final = ("token", "jwt")       # values of Identity.authentication (M3)
+_BEARER_CREDENTIALS: Final = ("token", "jwt")       # values of Identity.authentication
 _WAIT_S: Final = 3.0        # how long a caller waits for keys that are being generated
 _PAGE_WAIT_S: Final = 9.0   # A page's reader does not retry as a client does, so it waits nearly as long as a page may.
 _log = logging.getLogger(__name__)
@@ -159,7 +159,7 @@ class ClusterKeys:
         return {number: key.expires for number, key in self._keys.items()}
 
     def _signer(self) -> SigningKey | None:
-        # A client would keep the expired CA, and trust no server (M5).
+        # A client would keep the expired CA, and trust no server.
         if self._authority is not None and self._authority.has_expired(time.time()):
             return None
         number = self._rotation.signer(self._expiries, int(time.time())) if self._keys else None
@@ -179,7 +179,7 @@ class ClusterKeys:
         return "" if self._authority is None else "".join(map(ssl.DER_cert_to_PEM_cert, self._authority.trusted))
 
     async def rotate_ca(self, request: pb.RotateCaRequestPB) -> pb.ClusterCaPB:
-        """Have refresh() take a step of a rotation (M2), and return the CA's state after it. Raises MasterRefusal."""
+        """Have refresh() take a step of a rotation, and return the CA's state after it. Raises MasterRefusal."""
         def outcome() -> pb.ClusterCaPB | None:
             ca = self._authority
             return None if ca is None or _applies(request, ca.state) else ca.state
@@ -208,7 +208,7 @@ class ClusterKeys:
         elif method == "GetTableSchema":
             response.authz_token.CopyFrom(signer.sign(self._expiry("authz"), authz={
                 "username": peer.user, "table_privilege": privilege_of(peer.user, response)}))
-        elif not self._keyring.is_mutual:       # Under mutual TLS, a master issues no token (member_certificate.N2).
+        elif not self._keyring.is_mutual:       # Under mutual TLS, a master issues no token.
             own = self._keyring.certificate
             response.ca_cert_der.extend([*authority.trusted, *(own.external_cas if own else ())])
             if peer.is_confidential and peer.identity.authentication not in _BEARER_CREDENTIALS:

@@ -1,12 +1,12 @@
 """Converts the directory of stopped embedded tablets into that of a first node. Does blocking I/O; opens no socket.
 
-A1  Whatever a node cannot keep is refused before any file changes.
-A2  The tablets are opened once, so that each operation has its COMMIT. A server would apply the others with its own
-    limits on cells and keys, and could reject a row that was acknowledged.
-A3  A marker is durable before the first file moves, and is removed once the catalog is durable. While it exists, the
-    directory opens neither as a tablet nor as a node, and each later step can be repeated.
-A4  The instance file moves last. Releases that do not know the marker then find a root that has lost its directories,
-    or a directory that is not empty, and create no table in either.
+- Whatever a node cannot keep is refused before any file changes.
+- The tablets are opened once, so that each operation has its COMMIT. A server would apply the others with its own
+  limits on cells and keys, and could reject a row that was acknowledged.
+- A marker is durable before the first file moves, and is removed once the catalog is durable. While it exists, the
+  directory opens neither as a tablet nor as a node, and each later step can be repeated.
+- The instance file moves last. Releases that do not know the marker then find a root that has lost its directories, or
+  a directory that is not empty, and create no table in either.
 """
 import os
 from pathlib import Path
@@ -92,7 +92,7 @@ def adopt_tablet(directory: str, *, table_name: str | None = None, disk: Disk | 
             _settle(roots, _adoptable(roots, table_name), table_name, disk)
             with locked(roots):
                 writing.close(writing.open(marker, os.O_WRONLY | os.O_CREAT))
-        writing.sync_dir(str(top))      # The marker is durable before the first file moves (A3).
+        writing.sync_dir(str(top))      # The marker is durable before the first file moves.
         _move(top, top / NODE_TSERVER, writing)
         _keep_read_times(server_roots(top / NODE_TSERVER), writing)
         rebuild_catalog(str(top), disk=writing)
@@ -102,7 +102,7 @@ def adopt_tablet(directory: str, *, table_name: str | None = None, disk: Disk | 
 
 
 def _adoptable(roots: ServerRoots, table_name: str | None) -> list[Superblock]:
-    """Return the tablets' superblocks, if a node can keep all that they have (A1)."""
+    """Return the tablets' superblocks, if a node can keep all that they have."""
     top = roots.wal_root
     if not exists(top / INSTANCE):
         raise NotFound("no tablet in this directory", path=str(top),
@@ -164,7 +164,7 @@ def _check_tablet(roots: ServerRoots, superblock: Superblock) -> None:
 
 
 def _settle(roots: ServerRoots, tablets: list[Superblock], table_name: str | None, disk: Disk | None) -> None:
-    """Commit what a crash has left pending (A2), and rename the only table."""
+    """Commit what a crash has left pending, and rename the only table."""
     for one in tablets:
         with Tablet.open(roots.wal_root, one.tablet_id, maintenance="manual", disk=disk) as tablet:
             if table_name is not None and table_name != tablet.table_name and len(tablets) == 1:
@@ -182,7 +182,7 @@ def _move(top: Path, root: Path, disk: Disk) -> None:
     others = [name for name in sorted(os.listdir(top))
               if kinds.kind_of(kinds.Place.ROOT, name) in (kinds.SET_ASIDE, kinds.CLOCK_BOUND, kinds.RESTORED,
                                                            kinds.BACKUP, kinds.OWNER_LOCK, kinds.OWNER_SOCKET)]
-    # The instance file moves last, so that earlier releases create no table here (A4).
+    # The instance file moves last, so that earlier releases create no table here.
     for name in (*_DIRECTORIES, *others, INSTANCE):
         if exists(top / name, follow_symlinks=False):
             disk.rename(str(top / name), str(root / name))

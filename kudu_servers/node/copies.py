@@ -1,7 +1,7 @@
 """Keeps a lone node from moving while a copy of its directory, or the original, is served at its former address.
 
 Its master would find that rival only later, and its tablet server would then mark its files as a copy for good. A rival
-that does not respond is not found here, but gets none of this node's writes either (node/servers.S4).
+that does not respond is not found here, but gets none of this node's writes either.
 """
 import asyncio
 import os

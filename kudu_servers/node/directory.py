@@ -1,8 +1,8 @@
 """A node's own files: its record, its arguments, and the lock that says which process serves it. Does blocking I/O.
 
- D1  The process that holds the serving byte runs the servers, and is the only one that writes the record.
- D2  `node run` also holds the dedicated byte. While it does, other processes give up the serving byte.
- D3  Both files only repeat a program's arguments and the masters' Raft configuration. A corrupt one counts as missing.
+- The process that holds the serving byte runs the servers, and is the only one that writes the record.
+- `node run` also holds the dedicated byte. While it does, other processes give up the serving byte.
+- Both files only repeat a program's arguments and the masters' Raft configuration. A corrupt one counts as missing.
 """
 import contextlib
 import fcntl
@@ -47,7 +47,7 @@ def read_record(directory: str) -> Record | None:
     """Raises DiskError or NewerVersion."""
     try:
         return load_record(NODE, NODE.path(directory), lambda value: Record(**value), "the node's record")
-    except (BadChecksum, BadFormat):      # It only repeats what is known elsewhere (D3).
+    except (BadChecksum, BadFormat):      # It only repeats what is known elsewhere.
         return None
 
 
@@ -59,7 +59,7 @@ def read_arguments(directory: str) -> dict[str, Any] | None:
     """Return those of the program that has last opened the node, for Settings.from_json(). Raises as read_record()."""
     try:
         return load_record(NODE_ARGUMENTS, NODE_ARGUMENTS.path(directory), dict, "the record of the node's arguments")
-    except (BadChecksum, BadFormat):      # It only repeats the program's arguments (D3).
+    except (BadChecksum, BadFormat):      # It only repeats the program's arguments.
         return None
 
 
@@ -101,7 +101,7 @@ class NodeLock:
 
     @property
     def may_serve(self) -> bool:
-        """Whether this process may serve the directory, which it leaves to `node run` (D2)."""
+        """Whether this process may serve the directory, which it leaves to `node run`."""
         return self.is_current and (self._is_dedicated or not is_locked(self._file.fd, _DEDICATED_BYTE))
 
     def acquire(self) -> bool:

@@ -1,8 +1,8 @@
 """A node's view of its group over RPC: the status, the waits, and changes of the membership.
 
- G1  Each change is one change of the masters' Raft configuration. The leader master does the rest (replication.py), so
-     a caller that fails in the middle leaves nothing half done.
- G2  A node is removed only if the others can go on without it.
+- Each change is one change of the masters' Raft configuration. The leader master does the rest (replication.py), so a
+  caller that fails in the middle leaves nothing half done.
+- A node is removed only if the others can go on without it.
 Runs on the caller's event loop, in any process that can read the node's directory.
 """
 import asyncio
@@ -65,7 +65,8 @@ class Group:
             found[own] = (record and record.trouble) or found.get(own, "it is starting")
         while True:
             survey = Survey(directory, own, names, found)
-            members = () if survey.is_alone else survey.members     # It may have moved (node/servers.S4).
+            # It may have moved, and be a copy whose original is at its former address.
+            members = () if survey.is_alone else survey.members
             more = {*members, *(settings.peers.values() if survey.leader is None else ())} - found.keys()
             if not more:
                 return survey
@@ -182,7 +183,7 @@ def _member_called(survey: Survey, name: str) -> str:
 
 
 def _can_do_without(survey: Survey, address: str) -> bool:
-    """G2. Returns False while the others catch up, and raises InvalidArgument if too many of them are down."""
+    """Return whether the others can go on without it. Raises InvalidArgument if too many of them are down."""
     def remaining(quorum: Quorum) -> dict[str, str]:
         peers, voters = (quorum.newest.peers, quorum.newest.voters) if quorum.newest else ({}, [])
         return {uuid: peers[uuid] for uuid in voters if peers[uuid] not in (address, master_address(address))}

@@ -1,9 +1,9 @@
 """A node as the processes of one program share it: each competes for the directory, and all are its clients.
 
- H1  A forked child joins the competition at its first use of the node. So the workers of a process pool, which never
-     use it, do not keep it running.
- H2  gunicorn's master process starts nothing. Its workers join once they have their user and their kind of threads.
- H3  A process under gevent never serves, because the servers need the operating system's threads.
+- A forked child joins the competition at its first use of the node. So the workers of a process pool, which never use
+  it, do not keep it running.
+- gunicorn's master process starts nothing. Its workers join once they have their user and their kind of threads.
+- A process under gevent never serves, because the servers need the operating system's threads.
 """
 import contextlib
 import inspect
@@ -55,7 +55,7 @@ class Home:
 
     @property
     def awaits_fork(self) -> bool:
-        """Whether this is gunicorn's master process, which leaves the serving to its workers (H2)."""
+        """Whether this is gunicorn's master process, which leaves the serving to its workers."""
         return self._parent_pid == os.getpid()
 
     def join(self) -> None:
@@ -80,7 +80,7 @@ class Home:
         self.replicas.clear()
         if not threads_are_greenlets():
             self._supervisor = Supervisor(directory, settings, self.replicas, self._overrides)
-        else:       # The servers need the operating system's threads (H3).
+        else:       # The servers need the operating system's threads.
             with contextlib.closing(NodeLock(directory, is_dedicated=False)) as lock, contextlib.ExitStack() as held:
                 if lock.acquire():
                     claim(directory, settings, held)

@@ -1,11 +1,11 @@
 """Lookups with consistency="local": in this node's replica, which may lag but has this process's own writes.
 
- L1  The serving process reads the replica's rows in the caller's thread, as an embedded tablet does.
- L2  Other processes ask this node's tablet server, which waits until it has their last write.
- L3  In any other case, such as a replica that is being copied or has other columns, the lookup is a client's local one,
-     which prefers the leader. That path also raises all errors.
- L4  A range of keys is read only as in L1, and only if the known partitions cover it: another client of this process
-     may have added one and written to it. Otherwise it is read as in L3.
+- The serving process reads the replica's rows in the caller's thread, as an embedded tablet does.
+- Other processes ask this node's tablet server, which waits until it has their last write.
+- In any other case, such as a replica that is being copied or has other columns, the lookup is a client's local one,
+  which prefers the leader. That path also raises all errors.
+- A range of keys is read in the caller's thread only by the serving process, and only if the known partitions cover it:
+  another client of this process may have added one and written to it. Otherwise it is a client's local scan.
 """
 import asyncio
 from collections.abc import Callable, Sequence
@@ -108,7 +108,7 @@ class LocalReader:
         return [] if uncovered else [tablets.tablets[part.tablet].id for part in parts]
 
     def _read(self, tablet: ReplicatedTablet, read: Callable[..., Any], keys: Any) -> Any:
-        """Read the replica's rows in the caller's thread, or return MISS (L1)."""
+        """Read the replica's rows in the caller's thread, or return MISS."""
         rows, tablet_id = tablet.rows, tablet.tablet_id
         if rows.applied_timestamp < self._replicas.last_writes.get(tablet_id, 0):
             return MISS
@@ -131,7 +131,7 @@ class LocalReader:
         return known[1]
 
     def replicas_for(self, keys: WantedRange) -> list[ReplicatedTablet]:
-        """Return the replicas that may have keys of the range, or none unless all can be read here (L4)."""
+        """Return the replicas that may have keys of the range, or none unless all can be read here."""
         readable, table = self._replicas.readable, self._form.table
         if self._table_id in readable:
             return [readable[self._table_id]]
@@ -156,7 +156,7 @@ class LocalReader:
         return merge_ranges(sources, schema, keys)
 
     def _read_range(self, tablet: ReplicatedTablet, keys: WantedRange, waits: bool) -> Blocks | None:
-        """Read the replica's rows in the caller's thread, or return None for a miss (L1)."""
+        """Read the replica's rows in the caller's thread, or return None for a miss."""
         rows, tablet_id = tablet.rows, tablet.tablet_id
         if rows.applied_timestamp < self._replicas.last_writes.get(tablet_id, 0):
             return None
@@ -173,7 +173,7 @@ class LocalReader:
             return None
 
     def by_rpc(self, cluster: Cluster, home: Address, keys: list[Any], fallback: Lookup) -> Lookup | _HomeLookup:
-        """Return the lookup for a miss (L2)."""
+        """Return the lookup for a miss."""
         wanted = self._form.wanted(keys)
         if len(keys) != 1 or len(ids := self._tablets_of(cluster, wanted)) != 1:
             return fallback

@@ -1,8 +1,8 @@
 """The way out of a lost majority: the nodes that still have their files go on without the others.
 
- V1  Each tablet that has lost its majority goes on from the survivor with the newest log, and the catalog comes last.
-     So an interrupted recovery can be repeated.
- V2  The lost nodes stay members (master/group.G3), and refill themselves when they come back.
+- Each tablet that has lost its majority goes on from the survivor with the newest log, and the catalog comes last. So
+  an interrupted recovery can be repeated.
+- The lost nodes stay members, and refill themselves when they come back.
 Runs on the caller's event loop.
 """
 import contextlib
@@ -54,7 +54,7 @@ def consequences(survey: Survey) -> Iterator[str]:
 async def recover(group: Group, survey: Survey) -> None:
     """Raises ClusterError or Timeout."""
     lost = _lost(survey)
-    for tablet_id in reversed(lost):        # The catalog comes last, so that the recovery can be repeated (V1).
+    for tablet_id in reversed(lost):        # The catalog comes last, so that the recovery can be repeated.
         survivors = survey.quorums[tablet_id].survivors
         address = max(survivors, key=lambda at: survivors[at].last)
         best = survivors[address]
@@ -74,7 +74,7 @@ async def recover(group: Group, survey: Survey) -> None:
 
 
 async def _has_placeholders(group: Group, survey: Survey, leader: str, given_up: dict[str, str]) -> bool:
-    """V2. Asks for those that are missing."""
+    """Return whether each lost node has a placeholder among the masters, and ask for those that are missing."""
     catalog = survey.nodes[leader].replicas[CATALOG]
     changes = [{"type": "ADD_PEER", "peer": {"permanent_uuid": placeholder_of(uuid).encode(),
                                              "member_type": "NON_VOTER", "last_known_addr": host_port(at)}}

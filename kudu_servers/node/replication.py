@@ -1,10 +1,11 @@
 """Keeps a replica of each table on each node. The masters' Raft configuration says which nodes there are.
 
- F1  The replication factor is the number of members, including those that are still being added or refilled.
- F2  A node's tablet server gets replicas only while its master is a voter.
- F3  The replicas of a former member are evicted before the factor falls, or the master might evict a member's instead.
-     If a member has no replica yet, the factor first rises by one, so that it gets one.
- F4  New tablets do not wait for a node that is down. They start on a majority of the voters, and then F1 applies.
+- The replication factor is the number of members, including those that are still being added or refilled.
+- A node's tablet server gets replicas only while its master is a voter.
+- The replicas of a former member are evicted before the factor falls, or the master might evict a member's instead. If
+  a member has no replica yet, the factor first rises by one, so that it gets one.
+- New tablets do not wait for a node that is down. They start on a majority of the voters, and get the other replicas
+  later.
 May not touch: files. Runs on the servers' event loop.
 """
 import asyncio
@@ -43,7 +44,8 @@ class Replication:
         if (catalog := self._master.catalog_manager.tablet) is None:
             return {}
         config = catalog.member.raft.state.configs.committed
-        if [peer.peer_id for peer in config.peers] == [self._master.uuid]:      # It may have moved (node/servers.S4).
+        # It may have moved, so the address in its configuration does not count.
+        if [peer.peer_id for peer in config.peers] == [self._master.uuid]:
             return {node_address(join_address(*self._master.base.advertised[0])): True}
         return {node_address(peer.address): peer.peer_id in config.voters for peer in config.peers if peer.address}
 
@@ -56,7 +58,7 @@ class Replication:
         return [_address(server) for server in self._tservers.by_uuid.values() if not _is_node(server)]
 
     def _admits(self, server: TServer) -> bool:
-        # A node gets replicas only while its master is a voter (F2).
+        # A node gets replicas only while its master is a voter.
         return not _is_node(server) or self.members().get(_address(server), False)
 
     async def run(self) -> None:
@@ -79,7 +81,7 @@ class Replication:
             for tablet in leaving:
                 leader.retrying.start(f"evicting a former node from {tablet}", partial(self._evict, leader, tablet))
             factor = self._factor(leader, table, members) + bool(outdated)
-            # Former members go before the factor falls, or the master might evict a member (F3).
+            # Former members go before the factor falls, or the master might evict a member.
             if table.entry.num_replicas != factor and not leaving:
                 await self._set_factor(leader, table, factor)
             if table.creating:
@@ -93,7 +95,7 @@ class Replication:
         if not table.creating:
             return len(members)
         is_unplaced = any(tablet.entry.state == TabletState.PREPARING for tablet in table.creating)
-        # New tablets do not wait for a node that is down (F4).
+        # New tablets do not wait for a node that is down.
         if is_unplaced and asyncio.get_running_loop().time() >= self._patient_until:
             return min(len(members), max(majority_size(sum(members.values())), len(leader.tasks.candidates())))
         return int(table.entry.num_replicas)

@@ -1,12 +1,12 @@
 """A node's master and tablet server, while this process holds the directory's lock.
 
- S1  Each server is started again, with a backoff, for as long as it fails. So the node goes on as soon as the cause is
-     gone, as after the command that the error names.
- S2  A node that has replicas founds no group. Its master gets the catalog from its peers or, without any, rebuilds it.
- S3  A node that a recovery has given up sets its files aside before a server starts: its logs may contradict the
-     group's under the same terms.
- S4  A lone node that has moved sends no client to its former address, although its Raft configurations still have it.
-     It may be a copy, whose original would take the writes and give the status.
+- Each server is started again, with a backoff, for as long as it fails. So the node goes on as soon as the cause is
+  gone, as after the command that the error names.
+- A node that has replicas founds no group. Its master gets the catalog from its peers or, without any, rebuilds it.
+- A node that a recovery has given up sets its files aside before a server starts: its logs may contradict the group's
+  under the same terms.
+- A lone node that has moved sends no client to its former address, although its Raft configurations still have it. It
+  may be a copy, whose original would take the writes and give the status.
 Runs on the servers' event loop; an executor does the file I/O.
 """
 import asyncio
@@ -71,12 +71,12 @@ class NodeServers:
 
     async def run(self, may_go_on: Callable[[], bool]) -> None:
         """Serve until end(), until `may_go_on()` is false in a thread, or until a server's files are gone."""
-        if await self._is_given_up():       # Its logs may contradict the group's (S3).
+        if await self._is_given_up():       # Its logs may contradict the group's.
             paths = [os.path.join(self._directory, name) for name in (NODE_TSERVER, NODE_MASTER)]
             copy = await in_thread(set_aside, self._directory, "node", paths, Disk())
             _log.warning("the group was recovered without this node, which now refills itself; its files, with any "
                          "writes that the recovery has lost, are in %s", copy)
-        if await in_thread(self._needs_own_catalog):        # A node that has replicas must found no new group (S2).
+        if await in_thread(self._needs_own_catalog):        # A node that has replicas must found no new group.
             await in_thread(rebuild_catalog, self._directory)
         tasks = [start_task(self._keep(NODE_TSERVER, self._run_tserver)),
                  start_task(self._keep(NODE_MASTER, self._run_master))]
@@ -135,7 +135,7 @@ class NodeServers:
 
     # -- the two servers -----------------------------------------------------------------------------------------------
     async def _keep(self, name: str, run: Callable[[], Awaitable[None]]) -> None:
-        """Run a server, and start it again after each failure, because the cause may pass (S1)."""
+        """Run a server, and start it again after each failure, because the cause may pass."""
         pause_s = _PAUSE_S_MIN
         while True:
             try:
@@ -191,7 +191,8 @@ class NodeServers:
         record = self._record
         master = Master(**self._settings.master_flags(self._directory, record.address, record.members))
         master.catalog_manager.joining.may_found = self._settings.may_found and not await in_thread(self._has_replicas)
-        if (uuid := await self._stored_uuid(NODE_TSERVER)) is not None:     # It may have moved (S4).
+        # It may have moved, and must send no client to its former address.
+        if (uuid := await self._stored_uuid(NODE_TSERVER)) is not None:
             master.tservers.expected[uuid.encode()] = pb.HostPortPB(**host_port(record.address))
         replication = Replication(master)
         try:

@@ -162,8 +162,8 @@ def _buckets(durations: Durations) -> Iterator[tuple[str, int]]:
 
 
 def for_prometheus(entities: Iterable[Entity]) -> bytes:
-    """Render Prometheus's text format in small pieces: the library never yields the GIL (site.P3), and many live
-    samples would trigger a full garbage collection."""
+    """Render Prometheus's text format in small pieces: the library never yields the GIL, and many live samples would
+    trigger a full garbage collection."""
     having: defaultdict[tuple[str, str], list[Entity]] = defaultdict(list)
     for entity in entities:
         for name in entity.values:

@@ -1,12 +1,12 @@
 """The definition of a page, and how it reads the server's state without delaying the server.
 
-P1  A page is a function that runs in a worker thread, so it may wait for files and locks.
-P2  State that the server's loop owns is copied in that loop, one time slice at a time, with ask() and ask_each().
-P3  Long work in the thread goes through paced(). The loop releases the GIL at each system call, and would wait 5 ms to
-    get it back from a thread that never pauses.
-P4  A page returns values, not markup: named sections, each a dict or a list of dicts. HTML and JSON show the same.
-P5  Garbage collection is deferred while a page is built. A page's objects would otherwise reach the oldest generation,
-    and every dozen pages would trigger a full collection, which stops the loop while it visits all tablets.
+- A page is a function that runs in a worker thread, so it may wait for files and locks.
+- State that the server's loop owns is copied in that loop, one time slice at a time, with ask() and ask_each().
+- Long work in the thread goes through paced(). The loop releases the GIL at each system call, and would wait 5 ms to
+  get it back from a thread that never pauses.
+- A page returns values, not markup: named sections, each a dict or a list of dicts. HTML and JSON show the same.
+- Garbage collection is deferred while a page is built. A page's objects would otherwise reach the oldest generation,
+  and every dozen pages would trigger a full collection, which stops the loop while it visits all tablets.
 """
 import asyncio
 import gc
@@ -101,7 +101,7 @@ def _for_a_slice[Item, Result](items: Iterator[Item], question: Callable[[Item],
 
 
 def paced[Item](items: Iterable[Item]) -> Iterator[Item]:
-    """Yield the items, pausing after each time slice to release the GIL (P3). The caller's time counts too."""
+    """Yield the items, pausing after each time slice to release the GIL. The caller's time counts too."""
     until = time.monotonic() + _SLICE_S
     for item in items:
         yield item
@@ -111,7 +111,7 @@ def paced[Item](items: Iterable[Item]) -> Iterator[Item]:
 
 
 class _DeferredCollection:
-    """Raises the garbage collector's threshold while any page is being built (P5)."""
+    """Raises the garbage collector's threshold while any page is being built."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()

@@ -2,11 +2,11 @@
 
     one CA --rotated()--> a new CA signs, and the previous one is still trusted --finished()--> one CA
 
-E1  There is one entry, and Kudu's two fields hold the CA that signs. A Kudu master aborts if it finds a second entry.
-E2  A renewal keeps the key and the name, so the old and the new certificate verify the same servers.
-E3  A new CA is cross-signed by the previous one. Peers that know only an earlier CA therefore accept its certificates,
-    and servers can switch in any order.
-E4  Each CA has a name of its own, because Kudu's certificates identify their issuer by nothing else.
+- There is one entry, and Kudu's two fields hold the CA that signs. A Kudu master aborts if it finds a second entry.
+- A renewal keeps the key and the name, so the old and the new certificate verify the same servers.
+- A new CA is cross-signed by the previous one. Peers that know only an earlier CA therefore accept its certificates,
+  and servers can switch in any order.
+- Each CA has a name of its own, because Kudu's certificates identify their issuer by nothing else.
 """
 import secrets
 from typing import Final
@@ -39,7 +39,7 @@ class CaEntry:
         """Return the certificates for a tablet server of Kudu, which takes no chain with its own certificate.
 
         OpenSSL builds that server's chain from what it trusts. So during a rotation it gets the new CA only as a
-        cross-certificate, which it then presents (E3).
+        cross-certificate, which it then presents.
         """
         previous = self.state.previous_certificate
         if previous and validity_of(previous).expires_at > now + _EXPIRY_MARGIN_S:
@@ -55,13 +55,13 @@ class CaEntry:
 
     def renewed(self, life_s: int) -> pb.CaEntryPB:
         entry = self._next()
-        # The same key and name verify the same servers (E2).
+        # The same key and name verify the same servers.
         entry.certificate = self.authority.sign_authority(self.authority, life_s)
         return entry
 
     def rotated(self, life_s: int, bits: int, now: float) -> pb.CaEntryPB:
         old, entry = self.authority, self._next()
-        # Kudu's certificates identify their issuer only by its name (E4).
+        # Kudu's certificates identify their issuer only by its name.
         new = CertificateAuthority.new(life_s, bits, self._password, f"{CA_NAME}-{secrets.token_hex(4)}")
         entry.private_key, entry.certificate = new.private_key, new.certificate
         entry.state.previous_certificate = old.certificate

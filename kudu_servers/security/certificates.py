@@ -1,7 +1,7 @@
 """Certificates as Kudu makes them: a server's user is the subject's UID, its principal an extension. Opens nothing.
 
-C1  The CA signs a request only for the user and the principal as which its sender has authenticated.
-C2  Only the key and the host names are copied from a request, so no server can ask to be a CA.
+- The CA signs a request only for the user and the principal as which its sender has authenticated.
+- Only the key and the host names are copied from a request, so no server can ask to be a CA.
 """
 import datetime
 from collections.abc import Sequence
@@ -80,7 +80,7 @@ class CertificateAuthority:
                       _of_role(is_ca=True)).public_bytes(keys.DER)
 
     def sign(self, request_der: bytes, sender: Identity, life_s: int) -> bytes:
-        """Sign a CSR, and return the certificate in DER. Raises BadFormat or AuthenticationRefused (C1)."""
+        """Sign a CSR, and return the certificate in DER. Raises BadFormat or AuthenticationRefused."""
         if len(request_der) > REQUEST_BYTES_MAX:
             raise BadFormat(f"the CSR is larger than the limit of {REQUEST_BYTES_MAX} bytes")
         with keys.reading("the CSR"):

@@ -2,9 +2,9 @@
 
     without keys --make_keys()--> self-signed --certify()--> signed          add_signing_keys(): tokens are accepted
 
-K1  A server whose flags demand security has its keys before it listens, or does not start.
-K2  Other servers may wait until a peer needs keys. Until then `cryptography` is not even imported.
-K3  Under mutual TLS the certificate comes from use_member_certificate(). Keys serve only authorization tokens.
+- A server whose flags demand security has its keys before it listens, or does not start.
+- Other servers may wait until a peer needs keys. Until then `cryptography` is not even imported.
+- Under mutual TLS the certificate comes from use_member_certificate(). Keys serve only authorization tokens.
 Used from the loop's thread, except for the methods that block.
 """
 import importlib.util
@@ -40,11 +40,11 @@ _log = logging.getLogger(__name__)
 
 
 class Keyring:
-    """The credentials of one server. Raises Unsupported if its flags need a package that is missing (K1).
+    """The credentials of one server. Raises Unsupported if its flags need a package that is missing.
 
     Attributes:
         terms: The negotiation settings for the server's RPC options.
-        is_mutual: Only certificates of the operator's CA authenticate (K3).
+        is_mutual: Only certificates of the operator's CA authenticate.
         identity: The service user, from open() on.
         tokens: The token verifier, or None without keys.
         certificate: The server's certificate, or None without keys, without encryption or under mutual TLS.
@@ -74,7 +74,7 @@ class Keyring:
         self._trouble = ""
 
     def open(self, *, may_wait: bool = False) -> None:
-        """Log in, and generate keys unless `may_wait` lets that be deferred (K2). Blocks.
+        """Log in, and generate keys unless `may_wait` lets that be deferred. Blocks.
 
         Raises InvalidArgument, BadFormat or KerberosUnavailable.
         """
@@ -120,7 +120,7 @@ class Keyring:
         self.terms.refresh_tls = self.drop_expired_certificate      # The next heartbeat would be too late for a client.
 
     def use_member_certificate(self, certificate: MemberCertificate) -> None:
-        """Present a certificate on new connections in both directions, and demand one of the peer (K3)."""
+        """Present a certificate on new connections in both directions, and demand one of the peer."""
         loaded = certificate.tls.loaded
         self._note_expiries(loaded.chain, loaded.trusted)
         self.terms.tls, self.terms.check_certificate = loaded.server_tls, certificate.identity_of
@@ -194,7 +194,7 @@ class Keyring:
         """Add TokenSigningPublicKeyPBs. Raises BadFormat."""
         if self.tokens is not None:
             self.tokens.add(published)
-            # Under mutual TLS, no token is accepted (member_certificate.N2).
+            # Under mutual TLS, no token is accepted.
             if self.tokens.latest >= 0 and not self.is_mutual:
                 self.terms.check_token = self.tokens.user_of
 

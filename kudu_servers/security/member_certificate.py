@@ -1,8 +1,8 @@
 """A server's certificate under mutual TLS (--rpc_member_names), and the users that certificates stand for.
 
-N1  A member's certificate stands for the service user. Any other one stands for its first name, and is rejected if that
-    is the name of the service user.
-N2  Nothing else authenticates: the server accepts no token, and a master issues none.
+- A member's certificate stands for the service user. Any other one stands for its first name, and is rejected if that
+  is the name of the service user.
+- Nothing else authenticates: the server accepts no token, and a master issues none.
 It needs no package but the standard library.
 """
 import ssl
@@ -38,7 +38,7 @@ class MemberCertificate:
                        "and --rpc_tls_ciphers that fit its key") from None
 
     def identity_of(self, certificate: bytes) -> Identity:
-        """Return the user of a caller's verified certificate (N1). Raises AuthenticationRefused."""
+        """Return the user of a caller's verified certificate. Raises AuthenticationRefused."""
         if self.tls.is_member(certificate):
             return Identity(MEMBER, "certificate")
         user = next(iter(names_of(certificate)), "")

@@ -1,9 +1,9 @@
 """A server's key and certificate as TLS contexts: from the operator's files, or generated and signed by a master.
 
-O1  A key that the server has generated never reaches a disk.
-O2  Only certificates of the masters' CA identify a user. An operator's CA may sign anything, for any purpose.
-O3  A new signed certificate is requested when half of the current one's lifetime has passed, or the CA has changed.
-O4  An expired certificate is not presented: peers would reject it, even the master that could sign a new one.
+- A key that the server has generated never reaches a disk.
+- Only certificates of the masters' CA identify a user. An operator's CA may sign anything, for any purpose.
+- A new signed certificate is requested when half of the current one's lifetime has passed, or the CA has changed.
+- An expired certificate is not presented: peers would reject it, even the master that could sign a new one.
 """
 import math
 import socket
@@ -100,7 +100,7 @@ class OwnCertificate:
         self._renew_at = (time.time() + self._expires_at) / 2
 
     def drop_if_expired(self) -> bool:
-        """Return to the self-signed certificate if the signed one has expired (O4). Returns whether it had."""
+        """Return to the self-signed certificate if the signed one has expired. Returns whether it had."""
         if time.time() < self._expires_at:
             return False
         self.tls, self.calling, self._renew_at, self._expires_at = self._self_signed, None, 0.0, math.inf
@@ -125,7 +125,7 @@ class OwnCertificate:
 
 @contextmanager
 def _in_memory(data: bytes) -> Iterator[str]:
-    """Yield the path of an in-memory file with these bytes, because `ssl` loads keys only from paths (O1)."""
+    """Yield the path of an in-memory file with these bytes, because `ssl` loads keys only from paths."""
     with open(create_memory_file("tls"), "wb") as file:
         file.write(data)
         file.flush()

@@ -3,9 +3,9 @@
     key 1   | published | signs     | its tokens live on ... |
     key 2               | published | signs     | its tokens live on ... |
 
-K1  A key is published one rotation before it signs, so that all servers know it by then. Only the first cannot be.
-K2  A key outlives each token that it signs.
-K3  The contents of a token are parsed only after its signature has been verified.
+- A key is published one rotation before it signs, so that all servers know it by then. Only the first cannot be.
+- A key outlives each token that it signs.
+- The contents of a token are parsed only after its signature has been verified.
 """
 import time
 from collections.abc import Callable, Iterable, Mapping

@@ -1,7 +1,7 @@
 """Verifies JSON Web Tokens (JWT) against their issuer's key set (JWKS). Thread-safe; any method may block.
 
-J1  The key determines the algorithm, never the token.
-J2  The key set is reloaded only on a schedule, so that forged tokens cannot make a server flood the issuer.
+- The key determines the algorithm, never the token.
+- The key set is reloaded only on a schedule, so that forged tokens cannot make a server flood the issuer.
 """
 import http.client
 import logging

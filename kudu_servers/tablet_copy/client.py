@@ -2,12 +2,12 @@
 
     report = await copy_tablet(tablet_id, "host:7050", server_roots("data"))
 
-K1  A chunk is written only after it is verified. After a lost connection the copy resumes with the next chunk.
-K2  If the source has lost the session, a new one is started. Complete files of the earlier one are kept if the source
-    still has files of the same name, length and last bytes: blocks never change, and a closed segment ends with its
-    closing time.
-K3  At most `files_at_once` chunks are in memory.
-K4  The log is copied first, so a source that releases segments one by one need not keep them while blocks are copied.
+- A chunk is written only after it is verified. After a lost connection the copy resumes with the next chunk.
+- If the source has lost the session, a new one is started. Complete files of the earlier one are kept if the source
+  still has files of the same name, length and last bytes: blocks never change, and a closed segment ends with its
+  closing time.
+- At most `files_at_once` chunks are in memory.
+- The log is copied first, so a source that releases segments one by one need not keep them while blocks are copied.
 The event loop's thread touches no file. Each copy has a thread for that.
 """
 import asyncio
@@ -282,7 +282,7 @@ class TabletCopy:
 
     # -- files ---------------------------------------------------------------------------------------------------------
     async def _fetch_all(self, begun: Begun, superblock: pb.TabletSuperBlockPB) -> None:
-        # The log goes first, so that the source can release it early (K4).
+        # The log goes first, so that the source can release it early.
         files = [*(segment(sequence) for sequence in begun.sequences),
                  *(block(reference.block_id) for reference in live_references(superblock))]
         self._done, self._total, self._kept = 0, len(files), 0
@@ -310,7 +310,7 @@ class TabletCopy:
         self._report_progress(CopyProgress(self._done, self._total, self._kept, self._bytes))
 
     async def _is_here(self, session_id: bytes, file: FileId) -> bool:
-        """Return whether an earlier session downloaded this same file (K2)."""
+        """Return whether an earlier session downloaded this same file."""
         length = await self._disk.run(self._target.length_of, file)
         if not length or file in self._proved:
             return bool(length)

@@ -1,8 +1,8 @@
 """RPCs to the source of a tablet copy. Each is retried, so a broken connection costs only one chunk.
 
-C1  After a transient failure (a lost connection, a timeout or a busy server) an RPC is retried with exponential
-    backoff, until none has succeeded for as long as `Patience` allows.
-C2  All other errors are raised at once: rejections by the source, invalid responses, and a server that requires TLS.
+- After a transient failure (a lost connection, a timeout or a busy server) an RPC is retried with exponential backoff,
+  until none has succeeded for as long as `Patience` allows.
+- All other errors are raised at once: rejections by the source, invalid responses, and a server that requires TLS.
 May not touch: files. Runs on one loop's thread.
 """
 import asyncio
@@ -143,7 +143,7 @@ class RemoteSource:
             pause_s = doubled_s(pause_s, _PAUSE_S_MAX)
 
     def _may_retry(self, pause_s: float) -> bool:
-        """Return whether a retry after this pause is within the time limit (C1)."""
+        """Return whether a retry after this pause is within the time limit."""
         now = self._loop.time()
         if self._failing_since is None:
             self._failing_since = now

@@ -5,11 +5,11 @@
     ...
     await service.close()
 
-S1  A session holds a tablet's files as of one moment, for one requestor. A repeated request gets the same session, so a
-    lost response costs nothing.
-S2  A session expires after `idle_s` without an RPC. There are at most `sessions_max`.
-S3  Peers can tie up at most `reads_max` chunks that are being read, and `unsent_bytes_max` of unread chunks per
-    connection. Further requests fail with SERVER_TOO_BUSY, after which Kudu's clients retry.
+- A session holds a tablet's files as of one moment, for one requestor. A repeated request gets the same session, so a
+  lost response costs nothing.
+- A session expires after `idle_s` without an RPC. There are at most `sessions_max`.
+- Peers can tie up at most `reads_max` chunks that are being read, and `unsent_bytes_max` of unread chunks per
+  connection. Further requests fail with SERVER_TOO_BUSY, after which Kudu's clients retry.
 An executor does the file I/O. Runs on one loop's thread.
 """
 import asyncio
@@ -137,7 +137,7 @@ class TabletCopyService:
         return await in_thread(self._begun, session.id, held, message.auto_download_superblock_in_batch)
 
     def _session_of(self, message: pb.BeginTabletCopySessionRequestPB) -> _Session:
-        """Return the existing session (S1), or create one."""
+        """Return the existing session, or create one."""
         requestor, tablet_id = message.requestor_uuid, message.tablet_id
         tablet = self._find(tablet_id.decode("ascii", "replace"))
         if tablet is None or self._closed:
@@ -188,7 +188,7 @@ class TabletCopyService:
         session.used_at = asyncio.get_running_loop().time()
 
     def _watch(self, session: _Session) -> None:
-        """End the session when it was not used for long enough (S2); one timer each."""
+        """End the session when it was not used for long enough; one timer each."""
         if self._sessions.get(session.id) is not session:
             return
         loop = asyncio.get_running_loop()

@@ -1,7 +1,7 @@
 """Converts the files, chunks and errors of a tablet copy to and from Kudu's messages (tserver/tablet_copy.proto). Pure.
 
-P1  Everything from a peer is validated before it is used: offsets against the file's length, lengths against limits,
-    bytes against their checksum, and a file's length against the one reported earlier.
+Everything from a peer is validated before it is used: offsets against the file's length, lengths against limits, bytes
+against their checksum, and a file's length against the one reported earlier.
 """
 import re
 import struct
@@ -180,7 +180,7 @@ def _number(varint: bytes) -> int:
 
 
 def check_piece(chunk: pb.DataChunkPB, file: FileId, offset: int, wanted: int, total: int | None) -> FileChunk:
-    """Verify the DataChunkPB received for this range of a file (P1). Raises CopyRefused.
+    """Verify the DataChunkPB received for this range of a file. Raises CopyRefused.
 
     `total` is the file's length as reported earlier.
     """

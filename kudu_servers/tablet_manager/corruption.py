@@ -3,9 +3,9 @@
 The replica fails, as it does when a scan meets such a file, and the master re-replicates it. But no client is waiting
 for that file, so this must not make things worse:
 
-F1  The replica fails only if the other voters are a majority, and each is running, has caught up and knows of no
-    corruption. Until then it keeps serving.
-F2  A replica shows its own problem before it asks the others, so of two corrupt replicas at most one fails.
+- The replica fails only if the other voters are a majority, and each is running, has caught up and knows of no
+  corruption. Until then it keeps serving.
+- A replica shows its own problem before it asks the others, so of two corrupt replicas at most one fails.
 """
 import asyncio
 import logging

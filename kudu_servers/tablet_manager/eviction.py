@@ -1,9 +1,9 @@
 """Asks an evicted or corrupt replica's peers whether they have its operations, since no leader compares their logs.
 
-N1  The replica is redundant if a peer has applied its last operation.
-N2  So it is if only pending operations are missing, and a majority of its voters has gone on without them. Otherwise
-    they may have been acknowledged, and lost in an unsafe config change.
-N3  It is stopped before it asks, so that no two evicted replicas rely on each other.
+- The replica is redundant if a peer has applied its last operation.
+- So it is if only pending operations are missing, and a majority of its voters has gone on without them. Otherwise they
+  may have been acknowledged, and lost in an unsafe config change.
+- It is stopped before it asks, so that no two evicted replicas rely on each other.
 Runs on the event loop; an executor reads the log.
 """
 import asyncio
@@ -49,7 +49,7 @@ async def end_of(tablet: ReplicatedTablet) -> LogEnd | None:
 
 async def compare(end: LogEnd, tablet_id: str, asked: Collection[str], voters: Collection[str], peers: Peers
                   ) -> Verdict:
-    """Ask some servers. `voters` are those of the replica's own config (N2), or none if that is lost."""
+    """Ask some servers. `voters` are those of the replica's own config, or none if that is lost."""
     if not end.last[1]:
         return Verdict.REDUNDANT
     found: dict[str, pb.CheckHealthResponsePB] = {}
@@ -93,7 +93,7 @@ def _has(history: pb.HistoryPB, operation: Operation) -> bool:
 
 
 def _contradicts(history: pb.HistoryPB, operation: Operation) -> bool:
-    """An unsafe config change may use a term again, but at a later time (stores/lineage.L1)."""
+    """An unsafe config change may use a term again, but at a later time."""
     term, index, timestamp = operation
     return any(start.term > term or start.timestamp > timestamp
                for start in history.term_starts if start.index <= index)

@@ -1,12 +1,12 @@
 """The files of a server's replicas: finding, creating and removing them. Does blocking I/O. Any thread may call it,
 but only one at a time for each tablet.
 
-F1  The superblock decides whether a replica exists. It is written last on creation and first on deletion, and
-    `finish_removal` completes a deletion that a crash interrupted. The only exception is a deletion on a full disk; see
-    `remove`.
-F2  Term and vote outlive the data. Readable consensus metadata is removed only when the tablet itself is deleted.
-F3  A replica that lacks one of its parts is corrupt, never new: it may have acknowledged operations that it no longer
-    has.
+- The superblock decides whether a replica exists. It is written last on creation and first on deletion, and
+  `finish_removal` completes a deletion that a crash interrupted. The only exception is a deletion on a full disk; see
+  `remove`.
+- Term and vote outlive the data. Readable consensus metadata is removed only when the tablet itself is deleted.
+- A replica that lacks one of its parts is corrupt, never new: it may have acknowledged operations that it no longer
+  has.
 """
 import contextlib
 import errno
@@ -175,7 +175,7 @@ class ReplicaFiles:
             stored.log_bytes = sum(entry.stat().st_size for entry in entries if segment_sequence(entry.name))
 
     def _missing(self, tablet_id: str, stored: Stored) -> NotFound | None:
-        """Return the error for a missing file, or None. Such a replica counts as corrupt, never as new (F3)."""
+        """Return the error for a missing file, or None. Such a replica counts as corrupt, never as new."""
         if stored.superblock is None and stored.log_bytes is not None:
             return NotFound("the replica has a WAL but no superblock", path=self._superblock_path(tablet_id))
         if stored.data_state == READY and stored.consensus is None:
@@ -186,8 +186,7 @@ class ReplicaFiles:
 
     # -- creating ------------------------------------------------------------------------------------------------------
     def create(self, tablet_id: str, superblock: pb.TabletSuperBlockPB, config: pb.RaftConfigPB) -> Stored:
-        """Create a replica durably, without reading any other. Raises ReplicaPresent if the tablet has been here (F2).
-        """
+        """Create a replica durably, without reading any other. Raises ReplicaPresent if the tablet has been here."""
         before = self.read(tablet_id)
         if before.error is not None and is_transient(before.error):     # It is not known whether there is a replica.
             raise before.error
@@ -268,7 +267,7 @@ class ReplicaFiles:
 
     # -- removing ------------------------------------------------------------------------------------------------------
     def finish_removal(self, tablet_id: str, stored: Stored) -> None:
-        """Finish the removal of a replica that is not READY. An interrupted tablet copy leaves a tombstone (F1)."""
+        """Finish the removal of a replica that is not READY. An interrupted tablet copy leaves a tombstone."""
         if stored.data_state != TOMBSTONED or stored.superblock.orphaned_blocks or stored.log_bytes is not None \
                 or stored.error is not None:
             self.remove(tablet_id, DELETED if stored.data_state == DELETED else TOMBSTONED, None)
@@ -280,7 +279,7 @@ class ReplicaFiles:
             state: TOMBSTONED keeps the metadata that is needed to vote. DELETED keeps nothing.
             last: the last logged OpId, or None if it is unknown.
             frees_space: on a full disk, delete the log first to free space for the superblock. A crash in between
-                leaves a replica that fails (F3), so this is only for a replica whose deletion was ordered.
+                leaves a replica that fails, so this is only for a replica whose deletion was ordered.
         """
         stored, path = self.read(tablet_id), self._superblock_path(tablet_id)
         stored.require_read()

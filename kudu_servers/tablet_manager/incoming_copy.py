@@ -1,12 +1,11 @@
 """An incoming tablet copy: downloads a replica from a peer into a running server.
 
-C1  The replica votes during the download: the group may need that vote to elect the leader that finishes the copy. The
-    voter stops before the copy writes the consensus metadata, which keeps its term and vote
-    (tablet_manager/replica.L1).
-C2  The source's session, which anchors the source's log, lasts until the replica is running and can follow that log.
-C3  If the source fails, the downloaded files are kept for the next attempt. If this server's disk fails, they are
-    deleted.
-C4  A copy ends with its next chunk once the replica has been evicted, as the target of a cancelled move is.
+- The replica votes during the download: the group may need that vote to elect the leader that finishes the copy. The
+  voter stops before the copy writes the consensus metadata, which keeps its term and vote.
+- The source's session, which anchors the source's log, lasts until the replica is running and can follow that log.
+- If the source fails, the downloaded files are kept for the next attempt. If this server's disk fails, they are
+  deleted.
+- A copy ends with its next chunk once the replica has been evicted, as the target of a cancelled move is.
 Runs on one loop's thread.
 """
 import asyncio
@@ -43,7 +42,7 @@ class IncomingCopy:
         self.is_evicted = False
 
     def note_eviction(self, config_index: int) -> None:
-        """Note a master's request to tombstone the replica unless its configuration is later than this (C4)."""
+        """Note a master's request to tombstone the replica unless its configuration is later than this."""
         if (config := self.config) is not None:
             uuid = self.host.shared.endpoint.uuid.encode()
             # If that very configuration lacks this server, the copy is for a later change that adds it again.
@@ -80,7 +79,7 @@ class IncomingCopy:
             self.begun.set_result(error)
 
     async def _leave(self, error: Exception) -> None:
-        """Keep the downloaded files for the next attempt, unless this server's own disk has failed (C3)."""
+        """Keep the downloaded files for the next attempt, unless this server's own disk has failed."""
         replica = self.replica
         if is_shortage(error):      # giving up frees the space, and an attempt at once would only fill it again
             replica.copy_backoff.next_delay_s(error, time.monotonic())
@@ -119,7 +118,7 @@ class _ServersCopy(TabletCopy):
         await self._disk.run(self._owner.host.files.ensure_consensus, self.tablet_id, begun.term, begun.config)
         await self._replica.reload()
         await self._replica.stop()                  # a tombstone's voter would have leaders ask for more copies
-        await self._replica.vote()                  # The group may need this vote to finish the copy (C1).
+        await self._replica.vote()                  # The group may need this vote to finish the copy.
         self._replica.enter(State.INITIALIZED, "Tablet Copy: downloading files")
         self._owner.report_begun(None)
 
@@ -128,12 +127,12 @@ class _ServersCopy(TabletCopy):
             shared = self._owner.host.shared
             await self._disk.run(write_results, str(shared.roots.wal_root / WALS / self.tablet_id),
                                  await self._fetch_container(begun, WRITE_RESULTS), shared.disk)
-        await self._replica.stop()                  # No vote may come while the copy writes the metadata (C1).
+        await self._replica.stop()                  # No vote may come while the copy writes the metadata.
         last = self._replica.last
         await super().finish(begun)
         await self._disk.run(self._target.close)    # a tablet is open or being copied, never both
         await self._replica.reload()
-        await self._replica.open()                  # The source's session anchors its log until the replica runs (C2).
+        await self._replica.open()                  # The source's session anchors its log until the replica runs.
         self._replica.is_corrupt = False            # If it does not open, it has nothing that the source lacks.
         if self._replica.awaits_copy and self._replica.failure is not None:     # The source's log may be corrupt.
             self._replica.copy_backoff.next_delay_s(self._replica.failure, time.monotonic())

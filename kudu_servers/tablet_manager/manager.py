@@ -1,15 +1,15 @@
 """The tablet manager (Kudu's TSTabletManager): bootstraps, creates and deletes replicas, and starts tablet copies.
 
-M1  A replica is in one transition at a time, and a request for another fails with ALREADY_INPROGRESS. The end of each
-    transition is reported to the masters, which then retry.
-M2  A transition runs in its own task and is never cancelled: it completes whether or not its caller waits.
-M3  The precondition for deleting data is checked again once the replica has stopped. If it no longer holds, the replica
-    is reopened.
-M4  A deleted tablet does not return while the server runs, even if a stale leader requests a tablet copy.
-M5  After a transient failure a replica is reopened, and an interrupted removal is finished. Both are retried with
-    backoff until they succeed or another transition takes over.
-M6  A replica that a leader replaces by a tablet copy elects no candidate that lacks what this leader has committed. The
-    leader may be the only one that has it, after the others have lost unsynced operations.
+- A replica is in one transition at a time, and a request for another fails with ALREADY_INPROGRESS. The end of each
+  transition is reported to the masters, which then retry.
+- A transition runs in its own task and is never cancelled: it completes whether or not its caller waits.
+- The precondition for deleting data is checked again once the replica has stopped. If it no longer holds, the replica
+  is reopened.
+- A deleted tablet does not return while the server runs, even if a stale leader requests a tablet copy.
+- After a transient failure a replica is reopened, and an interrupted removal is finished. Both are retried with backoff
+  until they succeed or another transition takes over.
+- A replica that a leader replaces by a tablet copy elects no candidate that lacks what this leader has committed. The
+  leader may be the only one that has it, after the others have lost unsynced operations.
 Runs on one loop's thread.
 """
 import asyncio
@@ -188,7 +188,7 @@ class TabletManager:
             await shielded(self._begin(replica, "opening tablet", steps()))
 
     def _retry_later(self, replica: ManagedReplica, error: BaseException | None) -> None:
-        """Schedule a retry after a transient failure (M5). A failure during a transition is handled when that ends."""
+        """Schedule a retry after a transient failure. A failure during a transition is handled when that ends."""
         if error is None or not is_transient(error) or replica.transition is not None or self._is_closing:
             return
         self._cancel_retry(replica.tablet_id)
@@ -249,7 +249,7 @@ class TabletManager:
     # -- transitions ---------------------------------------------------------------------------------------------------
     def _begin(self, replica: ManagedReplica, transition: str, steps: Coroutine[Any, Any, None]
                ) -> asyncio.Task[Exception | None]:
-        """Run a transition in its own task (M2), whose result is the exception that the steps raised, if any."""
+        """Run a transition in its own task, whose result is the exception that the steps raised, if any."""
         self.replicas[replica.tablet_id], replica.transition = replica, transition
         self._cancel_retry(replica.tablet_id)
         return self._keep(start_task(self._transit(replica, steps)))
@@ -294,7 +294,7 @@ class TabletManager:
     async def _empty(self, replica: ManagedReplica, state: str, check: Callable[[], None], *,
                      frees_space: bool = False, is_evicted: bool = False, has_peers: bool = True,
                      vote_floor: OpId | None = None) -> None:
-        """Stop the replica and remove its data, unless `check` raises (M3)."""
+        """Stop the replica and remove its data, unless `check` raises."""
         was_running = replica.tablet is not None
         end = await end_of(replica.tablet) if is_evicted and replica.tablet is not None else None
         await replica.stop()
@@ -415,7 +415,8 @@ class TabletManager:
                                advice="delete it with `kudu-storage remote_replica delete`, then copy it again")
         try:
             _check_term(replica, request.caller_term)
-            if is_throttled:        # M6 cannot wait for its turn.
+            # Its vote must cover the leader's committed operations now, not when the copy has its turn.
+            if is_throttled:
                 await _outcome(self._begin(replica, "deleting tablet", self._make_room(replica, request)))
                 return CopyDenial.TOO_MANY
             copy = self._copies[tablet_id] = IncomingCopy(self.host, replica, request.source_address,
@@ -457,7 +458,7 @@ def _check_term(replica: ManagedReplica, term: int) -> None:
 
 
 async def _outcome(ended: asyncio.Future[Any]) -> None:
-    """Raise the error that is a future's result. The future goes on when the caller is cancelled (M2)."""
+    """Raise the error that is a future's result. The future goes on when the caller is cancelled."""
     error = await shielded(ended)
     if error is not None:
         raise error

@@ -1,4 +1,4 @@
-"""Deletes replicas from a stopped server, in the crash-safe order that a running one uses (tablet_manager/files.F1).
+"""Deletes replicas from a stopped server, in the crash-safe order that a running one uses.
 
 Does blocking I/O. The caller holds the directories' locks.
 """

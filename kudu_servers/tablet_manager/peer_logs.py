@@ -1,7 +1,7 @@
 """Asks a tablet's peers where their logs end, so that a replica can lower a vote floor that none of them reaches.
 
-P1  Without fsync, a voter whose log is corrupt counts as having none. A power loss can leave such a log, and waiting
-    would not repair it. It still votes by its own floor, and is set aside before it is replaced.
+Without fsync, a voter whose log is corrupt counts as having none. A power loss can leave such a log, and waiting would
+not repair it. It still votes by its own floor, and is set aside before it is replaced.
 May not touch: files. Runs on the event loop.
 """
 from typing import Final
@@ -39,7 +39,7 @@ async def _log_end(shared: Shared, uuid: str, tablet_id: str) -> OpId | None:
         response = parse(pb.GetLastOpIdResponsePB, reply.message)
     except (RpcError, BadFrame):
         return None
-    if response.HasField("error"):      # A replica with a corrupt log is "not found" too (P1).
+    if response.HasField("error"):      # A replica with a corrupt log is "not found" too.
         # Another server at the peer's address says nothing: the peer's disk may only be unmounted.
         return MINIMUM_OPID if response.error.code == TabletError.TABLET_NOT_FOUND and not _is_synced(shared) else None
     return OpId(response.opid.term, response.opid.index)

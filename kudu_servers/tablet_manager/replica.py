@@ -4,10 +4,10 @@
                                └─────fail─────┴──> FAILED --stop, remove──────────────┘
                                                      └─open, after a transient failure─> BOOTSTRAPPING
 
-L1  The consensus metadata has one writer at a time: the tablet, the tombstoned voter, or a step after stop().
-L2  An error during bootstrap fails this replica and no other.
-L3  A replica with peers whose log is corrupt stays FAILED, but to them it is a tombstone: it votes by the last OpId
-    that it has acknowledged, if that is known, and a leader replaces it by a tablet copy. That needs no majority.
+- The consensus metadata has one writer at a time: the tablet, the tombstoned voter, or a step after stop().
+- An error during bootstrap fails this replica and no other.
+- A replica with peers whose log is corrupt stays FAILED, but to them it is a tombstone: it votes by the last OpId that
+  it has acknowledged, if that is known, and a leader replaces it by a tablet copy. That needs no majority.
 Runs on one loop's thread; an executor does the file I/O.
 """
 import asyncio
@@ -75,7 +75,7 @@ class Host:
     release: Callable[[str], Awaitable[None]]
     locate: Callable[[str], Awaitable[dict[str, str]]] | None = None
     quiescing: bool = False
-    # It may be a copy of a running server, so it starts no election (tserver/relocation.M1).
+    # It may be a copy of a running server, so it starts no election.
     awaits_master: bool = False
     attempts: FailedAttempts = field(default_factory=FailedAttempts)
     start_scrub: Callable[[ReplicatedTablet], None] | None = None       # It blocks.
@@ -111,8 +111,8 @@ class ManagedReplica:
         self.transition: str | None = None
         self.sizes = (0, 0)         # bytes on disk and live rows, as last measured
         self.backoff, self.copy_backoff = Backoff(), Backoff()
-        self.awaits_copy = False        # Its log is corrupt, and to its peers it is a tombstone (L3).
-        # Its files may have the only copy of some rows (tablet_manager/set_aside.A1).
+        self.awaits_copy = False        # Its log is corrupt, and to its peers it is a tombstone.
+        # Its files may have the only copy of some rows.
         self.is_corrupt = self.has_diverged = False
         self._host, self._on_failure = host, on_failure
         self._closed_at: OpId | None = None
@@ -164,7 +164,7 @@ class ManagedReplica:
 
     # -- running -------------------------------------------------------------------------------------------------------
     async def open(self) -> None:
-        """Bootstrap and start the replica. An error is not raised, but fails the replica (L2)."""
+        """Bootstrap and start the replica. An error is not raised, but fails the replica."""
         if self.state is not State.FAILED:      # a failed attempt to reopen it must not forget where its log ends
             self._closed_at = None
         if self.stored.log_bytes is not None:
@@ -184,7 +184,7 @@ class ManagedReplica:
         self._changed(tablet)
 
     async def _can_await_copy(self, error: Exception) -> bool:
-        """Return whether L3 applies after this error of bootstrap, and note where the log has ended."""
+        """Return whether this error of bootstrap makes it a tombstone to its peers, and note the log's end."""
         host, consensus = self._host, self.stored.consensus
         if not is_log_corrupt(error) or not has_peers(consensus):
             return False
@@ -256,7 +256,7 @@ class ManagedReplica:
 
     # -- stopping ------------------------------------------------------------------------------------------------------
     async def stop(self) -> None:
-        """Stop the replica, and wait until nothing uses its files (L1)."""
+        """Stop the replica, and wait until nothing uses its files."""
         if self.tablet is not None:
             self._begin_closing()
             self.enter(State.STOPPING, "Stopping")

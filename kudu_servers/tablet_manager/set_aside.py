@@ -1,11 +1,11 @@
 """Decides whether a replica's files are set aside before they are removed, and deletes the copies that are redundant.
 
-A1  A replica that is corrupt, has diverged or was evicted may have the only copy of some rows. Its files are kept
-    unless a peer confirms that it has its operations (eviction.py).
-A2  If the copy does not fit, the removal fails for a replica that has diverged or may be the only one, and for a
-    corrupt one until its peers have responded. A doubt that waiting cannot settle gives way to the repair.
-A3  A copy records where its log ends. It is deleted once a peer has that, and when its table is dropped. The peers
-    include those that the master names, because the replica's own config may be lost or outdated.
+- A replica that is corrupt, has diverged or was evicted may have the only copy of some rows. Its files are kept unless
+  a peer confirms that it has its operations (eviction.py).
+- If the copy does not fit, the removal fails for a replica that has diverged or may be the only one, and for a corrupt
+  one until its peers have responded. A doubt that waiting cannot settle gives way to the repair.
+- A copy records where its log ends. It is deleted once a peer has that, and when its table is dropped. The peers
+  include those that the master names, because the replica's own config may be lost or outdated.
 Runs on one loop's thread; an executor does the file I/O.
 """
 import asyncio
@@ -38,7 +38,7 @@ class SetAside:
 
     async def keep_if_unique(self, replica: ManagedReplica, end: LogEnd | None, *, was_evicted: bool,
                              has_peers: bool) -> None:
-        """Call it before a stopped replica becomes a tombstone. Raises NoSpace (A2) or OSError.
+        """Call it before a stopped replica becomes a tombstone. Raises NoSpace or OSError.
 
         `end` is that of a replica which ran until it `was_evicted`, if its log could be read. `has_peers` says that
         the request shows the tablet to have other replicas, as an eviction or a tablet copy does.
@@ -76,7 +76,7 @@ class SetAside:
             self.review()
 
     def review(self) -> None:
-        """Start asking the peers about the copies, until each is deleted or is known to have diverged (A3)."""
+        """Start asking the peers about the copies, until each is deleted or is known to have diverged."""
         self.close()
         self._reviewing = start_task(self._review())
 
@@ -102,7 +102,7 @@ class SetAside:
                     del undecided[copy]
 
     async def discard(self, tablet_id: str) -> None:
-        """Delete the copies of a dropped tablet (A3)."""
+        """Delete the copies of a dropped tablet."""
         if await self._host.in_executor(self._host.files.discard_copies, tablet_id):
             self.review()
 

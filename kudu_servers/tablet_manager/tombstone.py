@@ -2,9 +2,9 @@
 
 A group may need that vote to elect the leader that copies the tablet here again.
 
-V1  It votes by the last OpId that its log had, and does not vote if that is unknown.
-V2  A vote is durable before it is sent (R3). Requests are handled one at a time.
-V3  This object has exclusive use of the consensus metadata from start() until close() returns.
+- It votes by the last OpId that its log had, and does not vote if that is unknown.
+- A vote is durable before it is sent (R3). Requests are handled one at a time.
+- This object has exclusive use of the consensus metadata from start() until close() returns.
 Runs in one event loop; an executor reads and writes the file.
 """
 import asyncio
@@ -78,7 +78,7 @@ class Tombstone:
                 _log.warning("tombstoned tablet %s cannot vote: %s", self._route.tablet_id, error)
 
     async def close(self) -> None:
-        """Stop handling RPCs, and wait until no write is in progress (V3)."""
+        """Stop handling RPCs, and wait until no write is in progress."""
         self._endpoint.service.remove(self._route)
         self._voter, self._lacked_resources = None, False
         if self._votes:

@@ -7,11 +7,11 @@ that they are ours.
                       those that are not idle there
     AdvanceSafeTime   a reader is waiting at a follower
 
-B1  Each RPC lists all such tablets, and both sides query their Raft cores each time, so no list can become stale.
-B2  A follower is woken when an RPC omits it, or none arrived for two heartbeat intervals. A leader is woken when the
-    response lists it, or none arrives. Both learn how long the silence has lasted, so being idle does not delay an
-    election.
-B3  A follower that was woken only by silence becomes idle again with the next RPC, at no cost to its leader.
+- Each RPC lists all such tablets, and both sides query their Raft cores each time, so no list can become stale.
+- A follower is woken when an RPC omits it, or none arrived for two heartbeat intervals. A leader is woken when the
+  response lists it, or none arrives. Both learn how long the silence has lasted, so being idle does not delay an
+  election.
+- A follower that was woken only by silence becomes idle again with the next RPC, at no cost to its leader.
 May not touch: files. Runs on one loop's thread.
 """
 import asyncio

@@ -2,15 +2,14 @@
 
 These are conditional writes, increments, atomic batches, and all writes to a table with a version column.
 
-D1  Writes are decided in rounds. A round begins when the leader has applied its whole log, and later writes queue
-    behind it. So a write is decided on the state just before its own operation: the rows, and the round's earlier
-    writes.
-D2  A round is proposed as one batch, which the member appends or rejects as a whole. A decision that is not proposed
-    at once, in the term and with the schema for which it was made, is discarded together with all later ones.
-D3  Each decision is logged with its verdicts, even if it changes no row, and the response is built from the log. So a
-    deposed leader gives no verdict, and every replica has the same response for a retry (proposer.L2).
-D4  A statement that finds a row changed may hold the tablet (table/row_changes.C4). Its write then ends the round, and
-    the queue waits for its next write, which goes first.
+- Writes are decided in rounds. A round begins when the leader has applied its whole log, and later writes queue behind
+  it. So a write is decided on the state just before its own operation: the rows, and the round's earlier writes.
+- A round is proposed as one batch, which the member appends or rejects as a whole. A decision that is not proposed at
+  once, in the term and with the schema for which it was made, is discarded together with all later ones.
+- Each decision is logged with its verdicts, even if it changes no row, and the response is built from the log. So a
+  deposed leader gives no verdict, and every replica has the same response for a retry.
+- A statement that finds a row changed may hold the tablet (table/row_changes.py). Its write then ends the round, and
+  the queue waits for its next write, which goes first.
 Runs on one loop's thread, except that the apply pool decides rounds that are large or must read from disk.
 """
 import asyncio
@@ -61,7 +60,7 @@ class _Rewrite(NamedTuple):
 class _Round(NamedTuple):
     decided: list[_Rewrite | Exception | None]      # None stands for a plain write, which is logged as it is.
     kept: KeptRows | None
-    holding: ExpectedRows | None = None             # of the last write (D4)
+    holding: ExpectedRows | None = None             # of the last write, if it holds the tablet
 
 
 class Decider:
@@ -93,7 +92,7 @@ class Decider:
             self.wake()
 
     def wake(self) -> None:
-        """Begin a round soon, if D1 allows it."""
+        """Begin a round soon, if the leader has applied its whole log."""
         if not self._is_due:
             self._is_due = True
             self._shared.loop.call_soon(self._begin_round)
@@ -168,7 +167,7 @@ class Decider:
         assert self._in_pool is not None
         self._in_pool.set_result(None)
         self._in_pool = None
-        if self._proposer._admission is not admission:      # D2: each term and each schema has its own
+        if self._proposer._admission is not admission:      # Each term and each schema has its own admission.
             self.wake()
         elif not isinstance(decided, BaseException):
             self._propose_round(decided)
@@ -187,7 +186,7 @@ class Decider:
             self.wake()
 
     def _settle(self, queued: _Queued, decided: _Rewrite | Exception | None) -> bool:
-        """Propose or reject a write. Returns whether the decisions that follow it still hold (D2)."""
+        """Propose or reject a write. Returns whether the decisions that follow it still hold."""
         if isinstance(decided, Exception):
             queued.outcome.set_exception(decided)
             return True

@@ -33,7 +33,7 @@ class LeaderGate:
 
     @property
     def needs_barrier(self) -> bool:
-        """Whether another leader could exist. The only voter has all writes once it has caught up (read_gate.G2)."""
+        """Whether another leader could exist. The only voter has all writes once it has caught up."""
         return len(self._state.configs.active.voters) > 1
 
     def require_open(self) -> None:

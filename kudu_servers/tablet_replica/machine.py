@@ -1,11 +1,11 @@
 """A tablet's rows as a Raft state machine: committed operations are applied by the server's apply pool.
 
-M1  One batch is applied at a time, so operations are applied in order. Rows need no other locks: the outcome of a row
-    operation is decided when it is applied, identically on every replica.
-M2  Nothing is prepared before an operation is committed, so one that is replaced leaves no trace (R16).
-M3  While memory is at its limit a follower applies nothing. It keeps acknowledging, since its log has the operations.
-    A new leader applies that backlog at the same pace, if the limit covers the process. If flushes stall, it applies
-    the rest at once: its tablet would otherwise be unreadable.
+- One batch is applied at a time, so operations are applied in order. Rows need no other locks: the outcome of a row
+  operation is decided when it is applied, identically on every replica.
+- Nothing is prepared before an operation is committed, so one that is replaced leaves no trace (R16).
+- While memory is at its limit a follower applies nothing. It keeps acknowledging, since its log has the operations. A
+  new leader applies that backlog at the same pace, if the limit covers the process. If flushes stall, it applies the
+  rest at once: its tablet would otherwise be unreadable.
 The per-batch code is in _machine.pyx. Runs on one loop's thread, except for the two methods that say otherwise.
 """
 from collections.abc import Callable
@@ -58,15 +58,15 @@ class TabletMachine(MachineBase):
         self._report_at_bytes = REPORT_EVERY_BYTES_MIN
 
     def abort(self, first: OpId, last: OpId) -> None:
-        """Drop replaced operations, of which nothing was prepared (M2). If a full disk lost them, it may have lost
-        COMMITs too, so this raises and the replica fails."""
+        """Drop replaced operations, of which nothing was prepared. If a full disk lost them, it may have lost COMMITs
+        too, so this raises and the replica fails."""
         self.stages.replaced(first.index)
         self.recovered_index = min(self.recovered_index, first.index - 1)
         self._store.kept.require_space()
 
     # -- rare cases of applying ----------------------------------------------------------------------------------------
     def _has_backlog(self, leader: Member) -> bool:
-        """Return whether a leader has operations of earlier terms left, for which it can await flushes (M3)."""
+        """Return whether a leader has operations of earlier terms left, for which it can await flushes."""
         lead, shared = leader.raft.state.leadership, self._shared
         if lead is None or self.applied + 1 >= lead.first_index or shared.memory.process is None \
                 or not shared.scheduler.policy.enabled or self._unpaced_index == lead.first_index:
@@ -78,7 +78,7 @@ class TabletMachine(MachineBase):
         return True
 
     def _wait_for_memory(self) -> None:
-        """Empty the log cache and retry later: a follower applies nothing while memory is at its budget (M3)."""
+        """Empty the log cache and retry later: a follower applies nothing while memory is at its budget."""
         self.memory_wait_count += 1
         self._shared.log_caches.empty(self._store.log)
         self._shared.loop.call_later(MEMORY_POLL_S, self._apply_next)

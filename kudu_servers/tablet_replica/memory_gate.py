@@ -1,16 +1,16 @@
 """Admits a server's writes and new scans while there is memory for them. Runs on one loop's thread.
 
-G1  A write that finds no memory is held until a flush frees some, which takes less time than a client's backoff. It is
-    rejected once it has waited too long, or if too many are held. Held writes keep their order.
-G2  A large write reserves memory until its response, and a new scan until it has its first batch. So requests that
-    arrive together are not all promised the same free memory. A write that cannot commit loses its reservation.
-G3  The first scan in the queue takes its memory from the budget of unflushed rows, which starts flushes.
-G4  Nothing is locked out by memory that no flush can free: rows keep a minimum budget, and so do scans.
-    Open scanners that were admitted into free memory do not use up the minimum of small scans.
-G5  A scan is admitted by an estimate. From its first batch on, it counts with the memory that it is measured to hold.
-G6  A scan can borrow memory for one RPC, whatever open scanners hold. Loans end soon, so waits for them do too.
-    A queue of loans waits while it has lent a thirty-second of the limit.
-G2 to G6 apply only if the limit covers the process, which is when `process` is set.
+- A write that finds no memory is held until a flush frees some, which takes less time than a client's backoff. It is
+  rejected once it has waited too long, or if too many are held. Held writes keep their order.
+- A large write reserves memory until its response, and a new scan until it has its first batch. So requests that arrive
+  together are not all promised the same free memory. A write that cannot commit loses its reservation.
+- The first scan in the queue takes its memory from the budget of unflushed rows, which starts flushes.
+- Nothing is locked out by memory that no flush can free: rows keep a minimum budget, and so do scans. Open scanners
+  that were admitted into free memory do not use up the minimum of small scans.
+- A scan is admitted by an estimate. From its first batch on, it counts with the memory that it is measured to hold.
+- A scan can borrow memory for one RPC, whatever open scanners hold. Loans end soon, so waits for them do too. A queue
+  of loans waits while it has lent a thirty-second of the limit.
+All but the first of these rules apply only if the limit covers the process, which is when `process` is set.
 """
 import asyncio
 from collections import Counter, deque
@@ -57,7 +57,7 @@ class _Reserved(NamedTuple):
 
 
 class _Allowance(Enum):
-    """What admits a scan: free memory, or the minimum for scans of its size (G4)."""
+    """What admits a scan: free memory, or the minimum for scans of its size."""
 
     FREE = auto()
     SMALL = auto()      # a sixteenth of the limit
@@ -78,7 +78,7 @@ class MemoryGate:
     """One for each server.
 
     Attributes:
-        scan_bytes: What new scans have reserved or wait for (G2, G3), or have borrowed. Any thread may read it.
+        scan_bytes: What new scans have reserved or wait for, or have borrowed. Any thread may read it.
         brief_loans, long_loans: Separate queues, so that a slow scan does not delay a fast one.
     """
 
@@ -113,7 +113,7 @@ class MemoryGate:
         return True
 
     def hold_write(self, request: Request, settle: Callable[[bool], None]) -> bool:
-        """Queue a write behind those that are held (G1). Returns False if it must be rejected instead.
+        """Queue a write behind those that are held. Returns False if it must be rejected instead.
 
         `settle` is called later with whether the write was admitted.
         """
@@ -127,7 +127,7 @@ class MemoryGate:
         return True
 
     def forget_finished(self) -> None:
-        """End the reservations of writes that have their response or are stuck (G2), and drop their requests."""
+        """End the reservations of writes that have their response or are stuck, and drop their requests."""
         now, writes = asyncio.get_running_loop().time(), self._writes
         self._writes = deque(write for write in writes if not write.request.answered and write.until > now)
         self._write_bytes = _WRITE_GROWTH * sum(write.request.size_bytes for write in self._writes)
@@ -182,12 +182,12 @@ class MemoryGate:
         return size_bytes <= self._small_scans_bytes
 
     def scan_measured(self, grant: ScanGrant, size_bytes: int) -> None:
-        """Count a scan with the memory that it holds now (G5)."""
+        """Count a scan with the memory that it holds now."""
         self.scan_started(grant)
         self._count(grant, size_bytes)
 
     def scan_started(self, grant: ScanGrant) -> None:
-        """End the reservation of a scan that has allocated its memory (G2). Idempotent."""
+        """End the reservation of a scan that has allocated its memory. Idempotent."""
         self.scan_bytes -= grant.reserved_bytes
         grant.reserved_bytes = 0
 
@@ -245,8 +245,8 @@ class MemoryGate:
         return 0 if self.process is None else self.process.limit_bytes // 16
 
     def _is_within_minimum(self, size_bytes: int) -> bool:
-        """Small scans always get a sixteenth of the limit, and one larger scan what it needs (G4). Beyond that, a scan
-        gets what the block cache has not filled."""
+        """Small scans always get a sixteenth of the limit, and one larger scan what it needs. Beyond that, a scan gets
+        what the block cache has not filled."""
         if self.process is not None and self._is_within_share(size_bytes) and (
                 size_bytes + self.scan_bytes <= self.process.free_bytes() + self.process.lendable_bytes()):
             return True
@@ -256,7 +256,7 @@ class MemoryGate:
 
 
 class Loans:
-    """One queue of scans that borrow memory (G6)."""
+    """One queue of scans that borrow memory."""
 
     def __init__(self, gate: MemoryGate) -> None:
         self._gate = gate

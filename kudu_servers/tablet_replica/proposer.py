@@ -1,11 +1,11 @@
 """The write path of a tablet's leader: validates writes and schema changes, proposes each once, and responds.
 
-L1  A write is validated against the tablet's state at the end of the log. So writes wait while a new leader applies the
-    operations of earlier terms, and while a schema change is in flight.
-L2  Writes are applied exactly once. By L1, each earlier write with a request id is either applied, with its response in
-    the result tracker, or in flight in this term. A retry gets the same response.
-L3  A replica that loses leadership fails writes with a request id at once, since they can safely be retried at the next
-    leader (L2). Other writes wait until their operation is applied or replaced.
+- A write is validated against the tablet's state at the end of the log. So writes wait while a new leader applies the
+  operations of earlier terms, and while a schema change is in flight.
+- Writes are applied exactly once. Because of that wait, each earlier write with a request id is either applied, with
+  its response in the result tracker, or in flight in this term. A retry gets the same response.
+- A replica that loses leadership fails writes with a request id at once, since they can safely be retried at the next
+  leader. Other writes wait until their operation is applied or replaced.
 Runs on one loop's thread.
 """
 import asyncio
@@ -28,7 +28,7 @@ from kudu_storage.rpc.services import Request, Trace
 from kudu_storage.table.conditions import version_column_id, version_column_name
 from kudu_storage.tablet.stores.metadata import SchemaChange
 
-# The most bytes of writes that may wait (L1). Further writes are rejected with a retriable error.
+# The most bytes of writes that may wait. Further writes are rejected with a retriable error.
 HELD_BYTES_MAX: Final = 16 * MIB
 
 
@@ -72,7 +72,7 @@ class Proposer(ProposerBase):
 
     # -- writes of this process ----------------------------------------------------------------------------------------
     async def until_writable(self) -> Admission:
-        """Wait until this leader has applied all operations of earlier terms (L1). Raises TabletRefusal."""
+        """Wait until this leader has applied all operations of earlier terms. Raises TabletRefusal."""
         while True:
             self._require_leading()
             if self._admission is not None:
@@ -159,7 +159,7 @@ class Proposer(ProposerBase):
                          self._shared.frame_bytes_max, column_id if self._has_version_column else None)
 
     def role_changed(self) -> None:
-        """Fail the writes in flight, because any term that this replica led is over (L3)."""
+        """Fail the writes in flight, because any term that this replica led is over."""
         altering, self._altering, self._admission = self._altering, None, None
         if altering is not None and not altering.done():
             altering.set_exception(self._not_leading())

@@ -3,13 +3,13 @@
 A scan at a snapshot needs no gate, because it waits for the clean time. The other scans read whatever is applied,
 which after a restart or an election can be less than clients have seen. They wait until all of these hold:
 
- G1  Each operation that was pending at bootstrap is applied or replaced. COMMITs reach the log late, so the replica
-     may have served or acknowledged these operations already.
- G2  A leader has applied the first operation of its term, and with it all that earlier leaders acknowledged.
- G3  The replica has caught up with the writes that it missed while it was down. This condition lapses after a few
-     election timeouts, so that a replica without a majority still serves what it has, as in Kudu.
- G4  If the machine went down while the log was open and not synced, the log may have lost operations that were served.
-     Scans then wait until the clean time passes the machine's boot time. This condition does not lapse.
+- Each operation that was pending at bootstrap is applied or replaced. COMMITs reach the log late, so the replica may
+  have served or acknowledged these operations already.
+- A leader has applied the first operation of its term, and with it all that earlier leaders acknowledged.
+- The replica has caught up with the writes that it missed while it was down. This condition lapses after a few election
+  timeouts, so that a replica without a majority still serves what it has, as in Kudu.
+- If the machine went down while the log was open and not synced, the log may have lost operations that were served.
+  Scans then wait until the clean time passes the machine's boot time. This condition does not lapse.
 Runs on one loop's thread.
 """
 from typing import Final
@@ -51,7 +51,7 @@ class ReadGate:
         return None
 
     def check_tail(self) -> bool:
-        """Return whether the replica has recovered any log tail lost in a power loss (G4), and record it if so.
+        """Return whether the replica has recovered any log tail lost in a power loss, and record it if so.
 
         If that is not recorded before the replica closes, scans wait again after the restart.
         """

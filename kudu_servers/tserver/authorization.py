@@ -1,13 +1,13 @@
 """--tserver_enforce_access_control: rows are read and written only with a master's token for that user and table.
 
- A1  A token that is missing, expired or meant for another user or table gets an error after which the client fetches a
-     new one. A missing privilege is a final error.
- A2  A column counts as read if the scan projects it, filters by it or is ordered by it. A row count reads all columns.
- A3  Only a scan's first RPC is checked. Its scanner then belongs to that user.
- A4  A write with an expectation or an increment returns stored values, so it counts as reading all columns.
-     A statement's write reads only the columns that it expects.
- A5  Unless the flag is given, it is on while a master has a policy. A server that authenticates its clients serves only
-     superusers and servers until it knows that, and while it cannot verify tokens.
+- A token that is missing, expired or meant for another user or table gets an error after which the client fetches a new
+  one. A missing privilege is a final error.
+- A column counts as read if the scan projects it, filters by it or is ordered by it. A row count reads all columns.
+- Only a scan's first RPC is checked. Its scanner then belongs to that user.
+- A write with an expectation or an increment returns stored values, so it counts as reading all columns. A statement's
+  write reads only the columns that it expects.
+- Unless the flag is given, it is on while a master has a policy. A server that authenticates its clients serves only
+  superusers and servers until it knows that, and while it cannot verify tokens.
 May not touch: files. Runs on the event loop.
 """
 import random
@@ -125,7 +125,7 @@ class TableAccess:
 
 
 def withheld(service: Service, access: Access, why: str) -> Service:
-    """Return a service that tells ordinary users to try again later (A5)."""
+    """Return a service that tells ordinary users to try again later."""
     def serve(handler: Callable[[Any], Any], call: Any) -> Any:
         if not access.is_trusted(call.peer.user):
             raise CallRefused(f"Service unavailable: {why}", code=RpcCode.ERROR_UNAVAILABLE)
@@ -152,7 +152,7 @@ def _expects_only(names: set[str], asked: pb.WriteRequestPB, write: Proposal) ->
 
 
 def _scanned(asked: pb.NewScanRequestPB, columns: Sequence[pb.ColumnSchemaPB]) -> Iterator[tuple[set[str], str]]:
-    """Yield the columns that a scan reads (A2). Those that it does not name come with the reason."""
+    """Yield the columns that a scan reads. Those that it does not name come with the reason."""
     projected, everything = asked.projected_columns, {column.name for column in columns}
     if not projected:
         yield everything, "a scan without columns, such as count(*), counts as reading all columns, and "

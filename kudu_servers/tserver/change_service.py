@@ -3,11 +3,11 @@ have lost operations.
 
 The RPC is described in kudu_storage/protos/kudu_storage/changes.proto.
 
- H1  A tablet is reported as unchanged up to `until` only after the wait that a scan at `until` would make. Where a scan
-     would fail, it is reported as unknown, so that the client scans and gets that error.
- H2  A waiting RPC holds no thread and no rows, and ends after WAIT_S_MAX.
- H3  A tablet has lost a point's operations only if its lineage contradicts the point, or if it lacks the point's index
-     although it has applied everything up to the point's timestamp. A replica that merely lags reports neither.
+- A tablet is reported as unchanged up to `until` only after the wait that a scan at `until` would make. Where a scan
+  would fail, it is reported as unknown, so that the client scans and gets that error.
+- A waiting RPC holds no thread and no rows, and ends after WAIT_S_MAX.
+- A tablet has lost a point's operations only if its lineage contradicts the point, or if it lacks the point's index
+  although it has applied everything up to the point's timestamp. A replica that merely lags reports neither.
 Term starts are read from the log in another thread. Otherwise this touches no files, and it runs on the event loop.
 """
 import asyncio
@@ -111,7 +111,7 @@ class ChangeService:
 
     async def _lineage(self, tablet: ReplicatedTablet | None, seen: AppliedPoint, until: int,
                        wait_s: float) -> pb.TabletLineagePB:
-        """Compare a tablet with the point that a client has seen (H3)."""
+        """Compare a tablet with the point that a client has seen."""
         unknown = pb.TabletLineagePB()
         if tablet is None or (lineage := tablet.rows.lineage) is None:
             return unknown
@@ -134,7 +134,7 @@ class ChangeService:
 
 
 def _last_change_until(tablet: ReplicatedTablet | None, since: int, until: int) -> int:
-    # Where a scan would wait or fail, the client must scan (H1).
+    # Where a scan would wait or fail, the client must scan.
     is_known = tablet is not None and tablet.clean_time >= until and since >= tablet.rows.ancient_history_mark
     return _last_change(tablet) if is_known else _UNKNOWN
 

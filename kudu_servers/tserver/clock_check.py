@@ -3,10 +3,10 @@
 Such timestamps cannot be taken back. The peers of a replicated tablet reject them, but a tablet with one replica has no
 peers: its log would keep them after the clock is corrected, and clients would propagate them to servers that reject
 them. So the server compares its clock with the masters' before it opens a replica, and repeatedly while its hybrid
-clock is held back (hybrid_clock.H7). If no master responds in time, the server goes on from its last timestamp until
-one does, or until a peer's clock agrees with its own. Meanwhile it assigns no timestamp to a write or a snapshot, since
-that could lie in the past (hybrid_clock.H9). It does so even without such a tablet, because one snapshot scan would
-leave its hybrid clock in the future. It waits in the same way after its machine's clock has jumped ahead.
+clock is held back. If no master responds in time, the server goes on from its last timestamp until one does, or until a
+peer's clock agrees with its own. Meanwhile it assigns no timestamp to a write or a snapshot, since that could lie in
+the past. It does so even without such a tablet, because one snapshot scan would leave its hybrid clock in the future.
+It waits in the same way after its machine's clock has jumped ahead.
 
 A Kudu master tells the time only to the users of its access lists, which need not include the servers' own. If it
 refuses, and no peer tells the time either, the server trusts its machine's clock, as Kudu's servers do.

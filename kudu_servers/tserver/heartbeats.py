@@ -1,10 +1,10 @@
 """Heartbeats to one master, which show that this server is alive and report changes of its replicas.
 
- H1  A change is sent at once. Changes that happen meanwhile are sent together in the next heartbeat.
- H2  A full report is sent after any failure, when the master asks for one, when that master has become the leader, and
-     every half hour. So no change is lost, and the master gets the tombstones of dropped tables deleted.
- H3  Each master has its own task, so one that hangs delays no other.
- H4  Our masters name all masters in each response. Kudu's, and ours up to release 0.6.0, are asked now and then.
+- A change is sent at once. Changes that happen meanwhile are sent together in the next heartbeat.
+- A full report is sent after any failure, when the master asks for one, when that master has become the leader, and
+  every half hour. So no change is lost, and the master gets the tombstones of dropped tables deleted.
+- Each master has its own task, so one that hangs delays no other.
+- Our masters name all masters in each response. Kudu's, and ours up to release 0.6.0, are asked now and then.
 May not touch: files. Runs on the event loop.
 """
 import asyncio
@@ -44,7 +44,7 @@ from kudu_storage.rpc.proxy import CallOptions, Proxy
 _SERVICE: Final = "kudu.master.MasterService"
 _REPLICA_MANAGEMENT: Final = 4      # of MasterFeatures
 _FULL_EVERY_S: Final = 1800.0
-_LIST_EVERY_S: Final = 30.0         # H4; such a master signs a token for each response
+_LIST_EVERY_S: Final = 30.0         # for a master that names no others by itself; it signs a token for each response
 _PAUSE_S: Final = 0.02              # minimum between heartbeats; doubles with each failure, up to the interval
 _log = logging.getLogger(__name__)
 
@@ -80,7 +80,7 @@ class Heartbeater:
         self.trouble: str | None = None
         self._is_registered = self._leads = False
         self._full_at = 0.0         # when the next full report is due
-        self._list_at = 0.0         # when the master is next asked for the other masters (H4)
+        self._list_at = 0.0         # when the master is next asked for the other masters
         self._task = start_task(self._run())
 
     def changed(self, tablet_id: str) -> None:

@@ -1,12 +1,12 @@
 """The masters that a tablet server sends heartbeats to: first those of its flag, then those that the masters name.
 
- L1  A leader speaks for its cluster, and without one, each master that responds. A master of another cluster, such as
-     one that was started alone by mistake, therefore cannot turn this server away from its own.
- L2  A master is dropped only on a leader's word, and only once all that are named have responded. Until then it may be
-     one of them, under the only name that this server can reach.
- L3  Of two addresses that lead to one master, the earlier is kept, unless a master names both. Then one of them has
-     been resolved wrongly, and both connections are made again.
- L4  While no master responds, those of --tserver_master_addrs are asked again.
+- A leader speaks for its cluster, and without one, each master that responds. A master of another cluster, such as one
+  that was started alone by mistake, therefore cannot turn this server away from its own.
+- A master is dropped only on a leader's word, and only once all that are named have responded. Until then it may be one
+  of them, under the only name that this server can reach.
+- Of two addresses that lead to one master, the earlier is kept, unless a master names both. Then one of them has been
+  resolved wrongly, and both connections are made again.
+- While no master responds, those of --tserver_master_addrs are asked again.
 Nothing is stored, so a server that starts needs one running master in its flag. Runs on the event loop.
 """
 import asyncio
@@ -29,7 +29,7 @@ class Masters:
         self.listed = [join_address(*address) for address in listed]
         self.addresses = list(listed)
         self.heartbeaters: list[Heartbeater] = []
-        self._aliases: dict[str, Heartbeater] = {}      # By a later address of the same master (L3).
+        self._aliases: dict[str, Heartbeater] = {}      # By a later address of the same master.
         self._closing: set[asyncio.Task[None]] = set()
         self._is_closed = False
 

@@ -1,9 +1,9 @@
 """A tablet server's part in changes of address (docs/decisions/0015-servers-at-new-addresses.md).
 
- M1  A server whose Raft configs have another address for it may be a copy of one that still runs there. It starts no
-     election until the leader master has accepted it, so two processes never campaign under one UUID.
- M2  A server that the leader master has found to be a duplicate exits, and does not start again on those directories.
-     It would otherwise take over, with old data, the next time that the original is restarted.
+- A server whose Raft configs have another address for it may be a copy of one that still runs there. It starts no
+  election until the leader master has accepted it, so two processes never campaign under one UUID.
+- A server that the leader master has found to be a duplicate exits, and does not start again on those directories. It
+  would otherwise take over, with old data, the next time that the original is restarted.
 Runs on the event loop; an executor does the file I/O.
 """
 import asyncio
@@ -28,7 +28,7 @@ _log = logging.getLogger(__name__)
 
 
 def check_not_duplicate(roots: ServerRoots) -> None:
-    """Raise InvalidArgument if these directories were found to be a copy (M2). Blocks."""
+    """Raise InvalidArgument if these directories were found to be a copy. Blocks."""
     if exists(DUPLICATE_UUID.path(roots.wal_root)):
         raise _duplicate_error(roots, "an earlier start has found another tablet server with the same UUID")
 
@@ -44,7 +44,7 @@ class Relocation:
     """What the heartbeats to all masters share. Create it before the server listens.
 
     Attributes:
-        cursor: Tells the leader master which addresses this server has (master/leader/addresses.A3).
+        cursor: Tells the leader master which addresses this server has.
     """
 
     def __init__(self, base: ServerBase, manager: TabletManager, give_up: Callable[[Exception], None]) -> None:
@@ -55,7 +55,7 @@ class Relocation:
         base.endpoint.service.has_just_moved = True     # its address is known only once it listens
 
     def start(self, *, has_masters: bool) -> None:
-        """Find out whether this server has moved. Call this before any replica is opened (M1)."""
+        """Find out whether this server has moved. Call this before any replica is opened."""
         base, service = self._base, self._base.endpoint.service
         former = sorted(self._stored_addresses() - set(base.advertised)) if has_masters else []
         service.has_just_moved = self._manager.host.awaits_master = bool(former)
@@ -95,7 +95,7 @@ class Relocation:
             await endpoint.peers.announce(addresses)
 
     async def rejected_as_duplicate(self, why: str) -> None:
-        """Mark the directories, and have the server stopped (M2)."""
+        """Mark the directories, and have the server stopped."""
         self.is_duplicate, wal_root = True, self._base.roots.wal_root
         try:
             await in_thread(replace_record, DUPLICATE_UUID, DUPLICATE_UUID.path(wal_root), why, self._base.disk)

@@ -3,8 +3,8 @@
     async with TabletServer(fs_wal_dir="t1", tserver_master_addrs="127.0.0.1:7051") as server:
         await server.ready()
 
- T1  It listens only after it has found all its replicas: a leader that got TABLET_NOT_FOUND would start a tablet copy.
- T2  It serves RPCs from then on, while replicas are still bootstrapping.
+- It listens only after it has found all its replicas: a leader that got TABLET_NOT_FOUND would start a tablet copy.
+- It serves RPCs from then on, while replicas are still bootstrapping.
 Runs on the event loop.
 """
 import asyncio

@@ -2,10 +2,10 @@
 
     owner (handle.py)  --requests-->  supervisor (process.py, relay.py)  --fork-->  servers (child.py)
 
- K1  It imports the servers' code once and forks, so they start at once and share that memory. It has no threads.
- K2  When the owner ends in any way, the supervisor kills the servers and removes a temporary directory. It has its
-     own session, so a signal to the owner's process group spares it.
- K3  When the supervisor is killed, the kernel kills the servers.
+- It imports the servers' code once and forks, so they start at once and share that memory. It has no threads.
+- When the owner ends in any way, the supervisor kills the servers and removes a temporary directory. It has its own
+  session, so a signal to the owner's process group spares it.
+- When the supervisor is killed, the kernel kills the servers.
 """
 import os
 import shutil

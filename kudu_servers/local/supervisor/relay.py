@@ -1,10 +1,10 @@
 """Partitions without root: each server advertises a port of the supervisor, which passes bytes on or holds them back.
 
- P1  Between servers on different sides nothing moves, not even the end of a connection. It all arrives after the
-     partition, as TCP delivers it over a repaired network.
- P2  /proc tells which server a connection comes from, so real servers and TLS work too. Any other caller is a client.
- P3  The port of a server that has ended refuses connections, as the server's own would.
- P4  A server takes each relayed connection for one of its own user. So the relay refuses other users in its place.
+- Between servers on different sides nothing moves, not even the end of a connection. It all arrives after the
+  partition, as TCP delivers it over a repaired network.
+- /proc tells which server a connection comes from, so real servers and TLS work too. Any other caller is a client.
+- The port of a server that has ended refuses connections, as the server's own would.
+- A server takes each relayed connection for one of its own user. So the relay refuses other users in its place.
 """
 import contextlib
 import os
@@ -124,7 +124,7 @@ class Relay:
 
 
 def _refuses(caller: socket.socket) -> bool:
-    """Send another user the server's error, and close the connection (P4)."""
+    """Send another user the server's error, and close the connection."""
     with contextlib.closing(LocalUsers()) as users:
         refusal = users.refusal_of(caller)
     if refusal is not None:

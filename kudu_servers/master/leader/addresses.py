@@ -1,11 +1,11 @@
 """How the leader master follows tablet servers to new addresses (docs/decisions/0015-servers-at-new-addresses.md).
 
- A1  A server's address is announced to the others, and written into Raft configurations, only after its heartbeat in
-     this term was confirmed. What this master has heard before may be out of date.
- A2  A server is not confirmed while another process with its UUID responds at an address that the catalog has for it,
-     or may only be stalled there. A process that this term has rejected is no rival, so two never reject each other.
- A3  A tablet server's cursor names this term and the last announcement that it has. With any other cursor it gets all
-     addresses again, so neither a lost response nor one from a deposed leader leaves it with a wrong one.
+- A server's address is announced to the others, and written into Raft configurations, only after its heartbeat in this
+  term was confirmed. What this master has heard before may be out of date.
+- A server is not confirmed while another process with its UUID responds at an address that the catalog has for it, or
+  may only be stalled there. A process that this term has rejected is no rival, so two never reject each other.
+- A tablet server's cursor names this term and the last announcement that it has. With any other cursor it gets all
+  addresses again, so neither a lost response nor one from a deposed leader leaves it with a wrong one.
 May not touch: files. Runs on the event loop.
 """
 import asyncio
@@ -45,7 +45,7 @@ class Addresses:
         occupants = await asyncio.gather(*(self._tservers.occupant_of(address, server) for address in former))
         if self._tservers.by_uuid.get(server.uuid) is not server:
             raise CallRefused(f"Service unavailable: {server} has registered again meanwhile")
-        if Occupant.RIVAL in occupants:     # Another process with its UUID may still run (A2).
+        if Occupant.RIVAL in occupants:     # Another process with its UUID may still run.
             del self._tservers.by_uuid[server.uuid]
             self._rejected.update((server.uuid, address) for address in server.addresses)
             raise duplicate_of(server, former[occupants.index(Occupant.RIVAL)])
@@ -56,7 +56,7 @@ class Addresses:
         server.confirmed_term, server.confirmed_number = self._term, self._count
 
     def announce(self, cursor: bytes, response: pb.TSHeartbeatResponsePB) -> None:
-        """Add to a heartbeat's response the addresses that were confirmed after `cursor` (A3)."""
+        """Add to a heartbeat's response the addresses that were confirmed after `cursor`."""
         known = int.from_bytes(cursor[-_NUMBER_BYTES:]) if cursor[:-_NUMBER_BYTES] == self._token else 0
         if known < self._count:
             put_announced(response, (pb.TSInfoPB(permanent_uuid=one.uuid, rpc_addresses=one.info.rpc_addresses[:1])

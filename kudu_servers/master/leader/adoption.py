@@ -1,10 +1,10 @@
 """Completes a rebuilt table with the tablets of servers that were absent during `master unsafe_rebuild`.
 
- D1  Only a rebuilt table adopts tablets. Any other table has never lost one, so an unknown tablet is a dropped one.
- D2  A tablet is adopted as the rebuild would have taken it: it has the table's ID and a leader. Kudu's servers do not
-     report table IDs, so their tablets are never adopted.
- D3  It may replace a placeholder, but overlap no other tablet that the table has or has had since the rebuild.
- D4  A tablet that the rebuild has left out is never adopted (rules/rebuilding.B9).
+- Only a rebuilt table adopts tablets. Any other table has never lost one, so an unknown tablet is a dropped one.
+- A tablet is adopted as the rebuild would have taken it: it has the table's ID and a leader. Kudu's servers do not
+  report table IDs, so their tablets are never adopted.
+- It may replace a placeholder, but overlap no other tablet that the table has or has had since the rebuild.
+- A tablet that the rebuild has left out is never adopted (rules/rebuilding.py).
 May not touch: files. Runs on the event loop.
 """
 import logging
@@ -36,7 +36,7 @@ _log = logging.getLogger(__name__)
 def look_for_lost_tablets(leader: Leader, server: TServer, replicas: Iterable[pb.ReportedTabletPB]) -> None:
     """Start to examine the unknown tablets that this server reports to lead. A report does not name their tables."""
     catalog = leader.catalog
-    # A catalog that forgets its dropped tablets cannot keep D3.
+    # A catalog that forgets its dropped tablets cannot tell whether this one overlaps one of them.
     if not catalog.rebuilt or leader.flags["enable_metadata_cleanup_for_deleted_tables_and_tablets"]:
         return
     if any(one.tablet_id not in catalog.tablets and one.tablet_id not in catalog.examined
@@ -69,7 +69,7 @@ async def _examine(leader: Leader, uuid: bytes) -> None:
 
 
 def _adoption(catalog: Catalog, table: Table, listed: pb.ListTabletsResponsePB.StatusAndSchemaPB) -> list[Change]:
-    """Return the changes that add the tablet to the table, or none if it does not fit (D3, D4)."""
+    """Return the changes that add the tablet to the table, or none if it does not fit."""
     status = listed.tablet_status
     if marker_id(status.tablet_id.encode()) in catalog.tablets:
         _log.info("tablet %s stays out of the catalog: the rebuild of %s has left it out", status.tablet_id, table)

@@ -1,9 +1,9 @@
 """Automatic rebalancing of replicas and leaders on the leader master, with the planner of `cluster rebalance`.
 
- N1  Nothing moves while the cluster is unhealthy. A round begins only if every tablet is fully replicated, and no
-     server is doubtful or in maintenance mode. It ends as soon as that changes, other than by its own moves.
- N2  A move is one configuration change, which re-replication finishes. So it does not depend on this master's term.
- N3  Both kinds of rounds run in one task, so leaders are not moved while replicas are.
+- Nothing moves while the cluster is unhealthy. A round begins only if every tablet is fully replicated, and no server
+  is doubtful or in maintenance mode. It ends as soon as that changes, other than by its own moves.
+- A move is one configuration change, which re-replication finishes. So it does not depend on this master's term.
+- Both kinds of rounds run in one task, so leaders are not moved while replicas are.
 May not touch: files. Runs on the event loop; planning runs in a thread.
 """
 import asyncio
@@ -66,7 +66,7 @@ class AutoRebalancer:
 
     # -- the state of the cluster --------------------------------------------------------------------------------------
     def _locations(self) -> dict[str, str]:
-        """Return the location of each live server. Raises _Obstacle unless they all can take replicas (N1)."""
+        """Return the location of each live server. Raises _Obstacle unless they all can take replicas."""
         leader = self._leader
         live = [server for server in leader.tservers.by_uuid.values() if not leader.tservers.is_dead(server)]
         for server in live:
@@ -93,7 +93,7 @@ class AutoRebalancer:
             not machines.spares(map(_bytes, servers), members, staying(tablet.replicas))
 
     async def _layouts(self, locations: dict[str, str], *, with_soft_deleted: bool = True) -> list[TabletLayout]:
-        """Return all tablets. Raises _Obstacle unless they all are healthy (N1)."""
+        """Return all tablets. Raises _Obstacle unless they all are healthy."""
         layouts = []
         for number, tablet in enumerate(list(self._leader.catalog.tablets.values()), 1):
             if number % _BATCH_SIZE == 0:
@@ -145,7 +145,7 @@ class AutoRebalancer:
         _log.info("rebalancing: moved %d replicas", len(moves))
 
     async def _begin(self, tablet: Tablet, move: Move) -> None:
-        """N2. Raises _Obstacle or KuduStorageError."""
+        """Begin a move with one configuration change. Raises _Obstacle or KuduStorageError."""
         known, source, target = tablet.known, _bytes(move.source), _bytes(move.target)
         server = self._leader.tservers.by_uuid.get(target)
         if server is None or source not in known.members or target in known.members or \

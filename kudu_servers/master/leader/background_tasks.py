@@ -1,12 +1,12 @@
 """The catalog manager's background tasks on the leader master: processing tablet reports and handling timeouts.
 
- U1  A replica of a tablet that is not in the catalog is never deleted: its server may belong to another cluster, or
-     this master may have been started on the wrong directory.
- U2  Health and sizes are accepted only from the leader of the tablet's latest known term and configuration.
- U3  The cost of a periodic pass depends on the number of servers, unsettled tables and tablets with a former
-     address, and that of a heartbeat on the number of replicas in it. Neither depends on the size of the catalog.
- U4  A report is dropped once a newer one has arrived from its server, or that server has registered again. The server
-     has given up on that heartbeat, and reports its changes again.
+- A replica of a tablet that is not in the catalog is never deleted: its server may belong to another cluster, or this
+  master may have been started on the wrong directory.
+- Health and sizes are accepted only from the leader of the tablet's latest known term and configuration.
+- The cost of a periodic pass depends on the number of servers, unsettled tables and tablets with a former address, and
+  that of a heartbeat on the number of replicas in it. Neither depends on the size of the catalog.
+- A report is dropped once a newer one has arrived from its server, or that server has registered again. The server has
+  given up on that heartbeat, and reports its changes again.
 May not touch: files. Runs on the event loop.
 """
 import asyncio
@@ -37,7 +37,7 @@ _log = logging.getLogger(__name__)
 
 async def take_report(leader: Leader, server: TServer, report: pb.TabletReportPB) -> None:
     """Process a tablet server's report, and start the tasks that follow from it. Raises MasterRefusal."""
-    def is_outdated() -> bool:      # The server has given up on this heartbeat (U4).
+    def is_outdated() -> bool:      # The server has given up on this heartbeat.
         return server.report_number != report.sequence_number or leader.tservers.find(server.instance) is not server
 
     replicas, strangers = report.updated_tablets, 0
@@ -85,7 +85,7 @@ async def _take(leader: Leader, server: TServer, replicas: dict[Tablet, pb.Repor
         if table.state == TableState.ALTERING:
             leader.due.set()
         leader.tasks.alter(tablet)
-        # Only the current leader knows the health and the sizes (U2).
+        # Only the current leader knows the health and the sizes.
         if reported.leader == server.uuid and reported == tablet.known:
             _take_sizes(tablet, report.stats)
             _take_health(leader, tablet, report.schema_version, report.consensus_state)

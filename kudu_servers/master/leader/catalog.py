@@ -1,7 +1,7 @@
 """The tables and tablets in memory, with indexes that keep lookups and background passes short.
 
- K1  Entries change only through apply(), after they were written. An entry is replaced, never modified in place.
- K2  Deleted tables and tablets are kept, so that a server that comes back is told to delete its replicas.
+- Entries change only through apply(), after they were written. An entry is replaced, never modified in place.
+- Deleted tables and tablets are kept, so that a server that comes back is told to delete its replicas.
 May not touch: files, sockets.
 """
 import time

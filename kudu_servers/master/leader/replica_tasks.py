@@ -130,7 +130,7 @@ class ReplicaTasks:
                           partial(self._delete_unless_added, tablet, server, term))
 
     def delete_stray(self, tablet: Tablet, server: bytes, term: int) -> None:
-        """Tombstone a replica that is in no configuration, unless it is added soon (rules/reports.P5)."""
+        """Tombstone a replica that is in no configuration, unless it is added soon."""
         due_at = time.monotonic() + self._flags["follower_unavailable_considered_failed_sec"]
 
         async def attempt() -> None:

@@ -1,10 +1,10 @@
 """Retrying RPC tasks of the leader master: RPCs to tablet servers, retried until they succeed or the term ends.
 
- E1  A task runs only once at a time. Starting it again adds one more attempt, and shortens its backoff to a second at
-     most. It does not end the backoff, because a failed attempt can itself cause the report that starts the task again.
- E2  Each attempt reads the catalog again, so none carries out a stale decision.
- E3  Nothing depends on a task's survival. A server sends a full report when it registers and when there is a new
-     leader, and the remaining work follows from that report.
+- A task runs only once at a time. Starting it again adds one more attempt, and shortens its backoff to a second at
+  most. It does not end the backoff, because a failed attempt can itself cause the report that starts the task again.
+- Each attempt reads the catalog again, so none carries out a stale decision.
+- Nothing depends on a task's survival. A server sends a full report when it registers and when there is a new leader,
+  and the remaining work follows from that report.
 May not touch: files. Runs on the event loop.
 """
 import asyncio
@@ -44,7 +44,7 @@ class RetryingTasks:
         self._is_closed = False
 
     def start(self, name: str, attempt: Attempt) -> None:
-        """Start a task (E1). `name` identifies it, and describes it in the log."""
+        """Start a task. `name` identifies it, and describes it in the log."""
         if self._is_closed:
             return
         self._next[name] = attempt
@@ -72,7 +72,7 @@ class RetryingTasks:
             del self._running[name]
 
     def can_reach(self, uuid: bytes) -> bool:
-        """Return whether the server is registered and not presumed dead. If not, a task may end (E3)."""
+        """Return whether the server is registered and not presumed dead. If not, a task may end."""
         server = self._tservers.by_uuid.get(uuid)
         if server is not None and self._tservers.is_dead(server):
             server.reported_term = 0

@@ -1,9 +1,9 @@
 """A master's state for one term of its leadership, and the only path by which the catalog changes.
 
- L1  Changes are serialized: each holds `lock` from its first read of the catalog until it is applied. Lookups take no
-     lock.
- L2  A change is written, then applied in memory, and only then sent to tablet servers.
- L3  A change is written only in the term in which it was decided.
+- Changes are serialized: each holds `lock` from its first read of the catalog until it is applied. Lookups take no
+  lock.
+- A change is written, then applied in memory, and only then sent to tablet servers.
+- A change is written only in the term in which it was decided.
 May not touch: files. Runs on the event loop; work that grows with a request runs in a thread, under the lock.
 """
 import asyncio
@@ -88,7 +88,7 @@ class Leader:
         await self.retrying.close()
 
     async def commit(self, changes: Sequence[Change]) -> None:
-        """Write and apply changes, and start the tasks that follow (L2). Hold the lock. Raises MasterRefusal."""
+        """Write and apply changes, and start the tasks that follow. Hold the lock. Raises MasterRefusal."""
         if not self.leads:
             raise not_leading(_OVER)
         if not changes:
@@ -125,7 +125,7 @@ class Leader:
         if before is not None and before.members:
             for server in before.members:
                 if tablet.is_gone or server not in tablet.known.members:
-                    # A tablet copy that is in flight may bring the new configuration (rules/reports.P5).
+                    # A tablet copy that is in flight may bring the new configuration.
                     self.tasks.delete(tablet, server, tablet.known.config_index)
         elif tablet.entry.state == TabletState.CREATING:
             self.tasks.create(tablet)

@@ -1,7 +1,7 @@
 """How a table is partitioned: one tablet for each range and each combination of that range's hash buckets. Pure.
 
- P1  Ranges do not overlap, but there may be gaps between them.
- P2  All ranges have as many hash dimensions as the table, so that partition keys compare as bytes.
+- Ranges do not overlap, but there may be gaps between them.
+- All ranges have as many hash dimensions as the table, so that partition keys compare as bytes.
 """
 import bisect
 import itertools
@@ -187,7 +187,7 @@ def _dimensions(messages: Iterable[pb.PartitionSchemaPB.HashBucketSchemaPB], sch
 
 
 def _check_depth(dimensions: Sequence[object], rules: PartitionSchema) -> None:
-    if len(dimensions) != len(rules.hash_dimensions):       # Otherwise partition keys would not compare as bytes (P2).
+    if len(dimensions) != len(rules.hash_dimensions):       # Otherwise partition keys would not compare as bytes.
         raise MasterRefusal("varying number of hash dimensions per range is not yet supported", AppStatus.NOT_SUPPORTED)
 
 
@@ -242,7 +242,7 @@ def _not_empty(one: Range, rules: PartitionSchema) -> Range:
 def _in_order(ranges: list[Range], rules: PartitionSchema) -> list[Range]:
     ranges = sorted(ranges, key=_lower)
     for first, second in itertools.pairwise(ranges):
-        if _overlap(first, second):     # A row must belong to only one range (P1).
+        if _overlap(first, second):     # A row must belong to only one range.
             raise MasterRefusal(f"overlapping range partitions: first range partition: {_text(first, rules)}, "
                                 f"second range partition: {_text(second, rules)}")
     return ranges

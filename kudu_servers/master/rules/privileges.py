@@ -2,8 +2,8 @@
 
 These are Kudu's rules for Ranger, with a table's name in place of its database, and with one addition:
 
- N1  ALTER alone does not reveal a column. Renaming a column could give it a name that the user may select, and upserts
-     compare their values with those of a version column. So both changes also need SELECT on the whole table.
+ALTER alone does not reveal a column. Renaming a column could give it a name that the user may select, and upserts
+compare their values with those of a version column. So both changes also need SELECT on the whole table.
 """
 from collections.abc import Iterator
 from typing import Final
@@ -45,7 +45,7 @@ def needs_of(request: Message, table: Resource) -> Iterator[Need]:
         if request.HasField("new_table_owner") and request.new_table_owner != table.owner:
             yield from _needs_to_give_away(table)
         if request.new_extra_configs.get(VERSION_COLUMN) or any(map(_renames_column, request.alter_schema_steps)):
-            yield Action.SELECT, table      # Either change could reveal a column's values (N1).
+            yield Action.SELECT, table      # Either change could reveal a column's values.
 
 
 def _needs_to_give_away(table: Resource) -> Iterator[Need]:

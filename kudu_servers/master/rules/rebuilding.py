@@ -1,19 +1,19 @@
 """Reconstructs the catalog's tables and tablets from what tablet servers report about their replicas. Pure.
 
- B1  A table keeps its ID, because tablet servers check authorization tokens against it. Kudu's servers do not report
-     the ID, so their tables get a new one.
- B2  A table's tablets do not overlap. A server that was down may still have a tablet that was replaced or dropped, so
-     the tablet with a leader, and then with more replicas, wins. The other one is reported and left on its servers.
- B3  The name and schema are those of the highest schema version.
- B4  Tablets are stored without members, so that the first report names them (rules/reports.P4).
- B5  Tablets with different table IDs never share a table, unless the operator says that an earlier rebuild gave it a
-     new ID. Of several IDs with one name, a complete one wins, then one with a leader, then one with more replicas.
- B6  A tablet has the partition schema of the time of its creation, so only its own range's hash schema is certain.
- B7  A tablet was dropped if it has no leader, and the servers of most of its voters have not even a tombstone of it.
-     Only the deletion of a tablet leaves none. Any other choice between tablets is a guess, and is reported as one.
- B8  A missing hash bucket gets a placeholder: a tablet that no server has, so that every client fails to read it.
- B9  A tablet that is left out gets a marker, so that it is not adopted later: a deleted tablet whose ID derives from
-     its own. With its own ID, masters would delete its replicas.
+- A table keeps its ID, because tablet servers check authorization tokens against it. Kudu's servers do not report the
+  ID, so their tables get a new one.
+- A table's tablets do not overlap. A server that was down may still have a tablet that was replaced or dropped, so the
+  tablet with a leader, and then with more replicas, wins. The other one is reported and left on its servers.
+- The name and schema are those of the highest schema version.
+- Tablets are stored without members, so that the first report names them.
+- Tablets with different table IDs never share a table, unless the operator says that an earlier rebuild gave it a new
+  ID. Of several IDs with one name, a complete one wins, then one with a leader, then one with more replicas.
+- A tablet has the partition schema of the time of its creation, so only its own range's hash schema is certain.
+- A tablet was dropped if it has no leader, and the servers of most of its voters have not even a tombstone of it. Only
+  the deletion of a tablet leaves none. Any other choice between tablets is a guess, and is reported as one.
+- A missing hash bucket gets a placeholder: a tablet that no server has, so that every client fails to read it.
+- A tablet that is left out gets a marker, so that it is not adopted later: a deleted tablet whose ID derives from its
+  own. With its own ID, masters would delete its replicas.
 """
 import hashlib
 from bisect import bisect_left
@@ -64,7 +64,7 @@ class Rebuilt:
     """The entries by ID.
 
     Attributes:
-        markers: The entries that stand for the tablets that were left out (B9).
+        markers: The entries that stand for the tablets that were left out.
         problems: What is wrong with each replica ("" if nothing), by table name, tablet ID and server.
         guesses: The table or tablet IDs that were left out although they may be the current ones, with the reason.
         shortfalls: A sentence for each table that lacks tablets, or may lack some.
@@ -87,7 +87,7 @@ def rebuild(reported: Iterable[Reported], new_id: Callable[[], bytes], *, names:
     Args:
         absent_count: The number of tablet servers that are known to exist and have not listed their replicas.
         unwanted: The IDs of tables and tablets to leave out.
-        merged: The names of the tables whose tablets have several table IDs (B5).
+        merged: The names of the tables whose tablets have several table IDs.
         unreadable: By tablet ID, a server that cannot read its superblock. Such a tablet may belong to any table.
     """
     replicas = sorted((one for one in reported if one.status.tablet_data_state not in _WITHOUT_DATA),
@@ -130,19 +130,19 @@ def rebuild(reported: Iterable[Reported], new_id: Callable[[], bytes], *, names:
 
 
 def found_tablet(table_id: bytes, partition: pb.PartitionPB, why: bytes = REBUILT) -> pb.SysTabletsEntryPB:
-    """Return the entry of a tablet whose members are not known yet (B4)."""
+    """Return the entry of a tablet whose members are not known yet."""
     return TabletEntry(table_id=table_id, partition=partition, state=TabletState.RUNNING, state_msg=why,
                        consensus_state={"current_term": 0, "committed_config": {"opid_index": -1}})
 
 
 def placeholder(table_id: bytes, partition: Partition) -> pb.SysTabletsEntryPB:
-    """Return the entry that stands for a missing tablet (B8)."""
+    """Return the entry that stands for a missing tablet."""
     return found_tablet(table_id, pb.PartitionPB(hash_buckets=partition.hash_buckets, partition_key_end=partition.end,
                                                  partition_key_start=partition.start), PLACEHOLDER)
 
 
 def marker_id(tablet_id: bytes) -> bytes:
-    """Return the ID of the entry which records that this tablet was left out (B9)."""
+    """Return the ID of the entry which records that this tablet was left out."""
     return hashlib.sha256(b"left out " + tablet_id).hexdigest()[:32].encode()
 
 
@@ -182,12 +182,12 @@ class _Table:
             if tablet_id in unwanted or found[0].status.table_id in unwanted:
                 self._leave_out(found, "it was named in --leave_out")
             elif not _has_leader(found) and all(one.lacking_count and is_majority(one.lacking_count, one.voter_count)
-                                                for one in found):  # Only a deletion leaves not even a tombstone (B7).
+                                                for one in found):  # Only a deletion leaves not even a tombstone.
                 self._leave_out(found, "its tablet was dropped, since most of its voters no longer know it")
         self._narrow()
 
     def choose_id(self, *, is_merged: bool, has_all_servers: bool) -> None:
-        """B5. The ID stays empty if the servers report none."""
+        """Choose the table's ID among those that the servers report. It stays empty if they report none."""
         by_table: dict[str, list[Reported]] = defaultdict(list)
         for one in self.kept:
             if one.status.table_id:
@@ -285,7 +285,7 @@ def _missing(replicas: Iterable[Reported], rules: pb.PartitionSchemaPB, schema: 
 
 
 def _overlapping(by_tablet: Mapping[str, Sequence[Reported]], table_id: str) -> dict[str, str]:
-    """Return the IDs of the tablets that lose to an overlapping one, each with the winner's ID (B2)."""
+    """Return the IDs of the tablets that lose to an overlapping one, each with the winner's ID."""
     def rank(tablet_id: str) -> tuple[bool, bool, int, str]:
         found = by_tablet[tablet_id]
         return _has_leader(found), any(one.status.table_id == table_id for one in found), len(found), tablet_id
@@ -314,7 +314,7 @@ def _overlapping(by_tablet: Mapping[str, Sequence[Reported]], table_id: str) -> 
 
 
 def _partition_schema(newest: Reported, replicas: Sequence[Reported]) -> pb.PartitionSchemaPB:
-    """Return the table's partition schema, with each range's hash schema from a tablet of that range (B6)."""
+    """Return the table's partition schema, with each range's hash schema from a tablet of that range."""
     if not any(one.entry.partition_schema.custom_hash_schema_ranges for one in replicas):
         return newest.entry.partition_schema
 

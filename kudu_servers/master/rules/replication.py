@@ -1,15 +1,14 @@
 """The policy for re-replication and eviction: whether to add or evict a replica, given the leader's health report.
 
- E1  The replacement comes before the eviction: a voter is evicted only if the replication factor is met without it.
- E2  The exception is a voter that has failed unrecoverably and cannot be replaced first. Its server then gets a new
-     copy.
- E3  The leader is never evicted, and no change is requested that the healthy voters could not commit. A leader that is
-     marked for replacement is asked to step down once its replacement is a voter.
- E4  The leader's report is not trusted blindly. A replica on a server that the master presumes dead does not justify
-     evicting another, and only a failure that the master has seen itself takes a tablet below a majority of its
-     replication factor.
- E5  A duplicate, which shares its machine with a better replica, is replaced like one that is marked for replacement.
-     It is evicted before those, so that the replicas that are left are on as many machines as possible.
+- The replacement comes before the eviction: a voter is evicted only if the replication factor is met without it.
+- The exception is a voter that has failed unrecoverably and cannot be replaced first. Its server then gets a new copy.
+- The leader is never evicted, and no change is requested that the healthy voters could not commit. A leader that is
+  marked for replacement is asked to step down once its replacement is a voter.
+- The leader's report is not trusted blindly. A replica on a server that the master presumes dead does not justify
+  evicting another, and only a failure that the master has seen itself takes a tablet below a majority of its
+  replication factor.
+- A duplicate, which shares its machine with a better replica, is replaced like one that is marked for replacement. It
+  is evicted before those, so that the replicas that are left are on as many machines as possible.
 """
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
@@ -39,7 +38,7 @@ class ReportedReplica(NamedTuple):
     votes: bool = True
     promote: bool = False
     replace: bool = False
-    is_duplicate: bool = False      # the master's own finding (E5)
+    is_duplicate: bool = False      # the master's own finding
 
     @property
     def is_leaving(self) -> bool:
@@ -95,7 +94,7 @@ def failing_when_dead(replicas: Sequence[ReportedReplica], facts: Facts) -> list
 
 def with_duplicates(replicas: Sequence[ReportedReplica], leader: bytes,
                     machines: Machines[bytes]) -> list[ReportedReplica]:
-    """Return the replicas, with the duplicates marked (E5).
+    """Return the replicas, with the duplicates marked.
 
     A voter is no duplicate of a non-voter, and a non-voter is none of the replica that it is to replace.
     """
@@ -122,7 +121,7 @@ def needs_another(replicas: Sequence[ReportedReplica], factor: int, facts: Facts
 def to_evict(replicas: Sequence[ReportedReplica], leader: bytes, factor: int, facts: Facts) -> bytes | None:
     """Return the server whose replica should be evicted now, or None."""
     replicas = [one._replace(health=Health.UNKNOWN) if one.health == Health.HEALTHY and one.server in facts.dead
-                else one for one in replicas]       # A replica on a dead server does not justify evicting another (E4).
+                else one for one in replicas]       # A replica on a dead server does not justify evicting another.
     others = sorted((one for one in replicas if one.server != leader), key=_badness, reverse=True)
     for votes, may_go in ((False, _learner_may_go), (True, _voter_may_go)):
         worst = next((one for one in others if one.votes == votes), None)
@@ -133,7 +132,7 @@ def to_evict(replicas: Sequence[ReportedReplica], leader: bytes, factor: int, fa
 
 
 def leader_must_step_down(replicas: Sequence[ReportedReplica], leader: bytes, factor: int) -> bool:
-    """Return whether only its leadership keeps a replica that is marked for replacement from being evicted (E3)."""
+    """Return whether only its leadership keeps a replica that is marked for replacement from being evicted."""
     rest = [one for one in replicas if one.server != leader]
     return any(one.server == leader and one.replace and
                (_successor_count(one, rest) if one.is_duplicate else _good_count(rest)) >= factor for one in replicas)
@@ -145,17 +144,17 @@ def _learner_may_go(learner: ReportedReplica, rest: list[ReportedReplica], facto
 
 def _voter_may_go(voter: ReportedReplica, rest: list[ReportedReplica], factor: int, facts: Facts) -> bool:
     voters = [one for one in rest if one.votes]
-    if len(voters) >= factor:       # The replication factor is met without it (E1).
+    if len(voters) >= factor:       # The replication factor is met without it.
         if voter.health in _FAILED:
             return True
         return (_successor_count(voter, rest) if voter.is_leaving else _good_count(rest)) >= factor
     is_coming = any(not one.votes and one.promote and one.health not in _FAILED for one in rest)
     will_be_replaced = _can_commit([voter, *rest]) and \
         (is_coming or (facts.has_spare and voter.server not in facts.in_maintenance))
-    # Only an unrecoverable voter goes before its replacement (E2).
+    # Only an unrecoverable voter goes before its replacement.
     if voter.health != Health.FAILED_UNRECOVERABLE or will_be_replaced:
         return False
-    # Only a failure that the master has seen itself takes a tablet below a majority (E4).
+    # Only a failure that the master has seen itself takes a tablet below a majority.
     return is_majority(len(voters), factor) or voter.server in facts.dead or voter.server in facts.failed
 
 
@@ -165,7 +164,7 @@ def _badness(one: ReportedReplica) -> tuple[bool, ...]:
 
 
 def _successor_count(leaving: ReportedReplica, rest: Sequence[ReportedReplica]) -> int:
-    """Count the healthy voters that can do without this one. A duplicate does not make up for a lost machine (E5)."""
+    """Count the healthy voters that can do without this one. A duplicate does not make up for a lost machine."""
     return sum(one.votes and one.health == Health.HEALTHY and (leaving.is_duplicate or not one.is_duplicate)
                for one in rest)
 

@@ -2,14 +2,14 @@
 
 Reports can be late, duplicated or from stale replicas, and a faulty server may report anything.
 
- P1  Neither the configuration's index nor the term ever decreases. Each is taken from whichever source is newer.
- P2  A term has one leader. A report that names another is ignored.
- P3  A replica is tombstoned only if a configuration newer than its own omits it, or if the leader confirms that the
-     change which was to add it was aborted. The request carries the configuration's index, so a replica that was added
-     again in the meantime rejects it.
- P4  `kudu master unsafe_rebuild` stores tablets as RUNNING and without members. The first credible report names them.
- P5  A tablet copy that overlaps its replica's eviction brings the very configuration that omits the replica. So does
-     one that an operator makes in order to add the replica. It is tombstoned unless it is added within a grace period.
+- Neither the configuration's index nor the term ever decreases. Each is taken from whichever source is newer.
+- A term has one leader. A report that names another is ignored.
+- A replica is tombstoned only if a configuration newer than its own omits it, or if the leader confirms that the change
+  which was to add it was aborted. The request carries the configuration's index, so a replica that was added again in
+  the meantime rejects it.
+- `kudu master unsafe_rebuild` stores tablets as RUNNING and without members. The first credible report names them.
+- A tablet copy that overlaps its replica's eviction brings the very configuration that omits the replica. So does one
+  that an operator makes in order to add the replica. It is tombstoned unless it is added within a grace period.
 """
 from typing import Final, NamedTuple
 
@@ -39,14 +39,14 @@ class Known(NamedTuple):
 
 
 def is_evicted(known: Known, reporter: bytes, report: pb.ReportedTabletPB) -> bool:
-    """Whether a configuration newer than the reporter's own leaves it out, so that it can be tombstoned (P3)."""
+    """Whether a configuration newer than the reporter's own leaves it out, so that it can be tombstoned."""
     if reporter in known.members or report.tablet_data_state in _WITHOUT_DATA:
         return False
     return Known.of(report.consensus_state).config_index < known.config_index
 
 
 def is_stray(known: Known, reporter: bytes, report: pb.ReportedTabletPB) -> bool:
-    """Whether the reporter has a running replica although its own configuration leaves it out too (P5)."""
+    """Whether the reporter has a running replica although its own configuration leaves it out too."""
     return reporter not in known.members and report.state == _RUNNING and \
         report.consensus_state.HasField("committed_config") and \
         reporter not in Known.of(report.consensus_state).members
@@ -59,7 +59,7 @@ def is_being_added(known: Known, reporter: bytes, report: pb.ReportedTabletPB) -
 
 
 def has_no_pending_change(known: Known, leader_state: pb.ConsensusStatePB, term: int) -> bool:
-    """Return whether the known leader, in this term or a later one, has the known configuration and no other (P3)."""
+    """Return whether the known leader, in this term or a later one, has the known configuration and no other."""
     return Known.of(leader_state) == known and known.term >= term and not leader_state.HasField("pending_config")
 
 
@@ -70,7 +70,7 @@ def is_credible(known: Known, reporter: bytes, state: pb.ConsensusStatePB) -> bo
             config.ByteSize() > _PEER_BYTES_MAX * len(reported.members) or \
             not any(peer.member_type == peer.VOTER for peer in config.peers):
         return False
-    # A term has only one leader (P2).
+    # A term has only one leader.
     if reported.term == known.term and reported.leader and known.leader not in (b"", reported.leader):
         return False
     return reporter in known.members + reported.members
@@ -83,7 +83,7 @@ def learned(entry: pb.SysTabletsEntryPB, known: Known, reported: Known,
         return None
     # Tools that repair a cluster rewrite configurations and keep their index; a new leader's is the one in use.
     is_newer = (reported.config_index, reported.term if reported.leader else 0) > (known.config_index, known.term)
-    has_config = is_newer or not known.members      # A rebuilt catalog has tablets without members (P4).
+    has_config = is_newer or not known.members      # A rebuilt catalog has tablets without members.
     members = reported.members if has_config else known.members
     has_leader = reported.leader in members \
         and (reported.term > known.term or (reported.term == known.term and not known.leader))

@@ -1,7 +1,7 @@
 """How creating, altering, deleting and recalling change a table's entry. Pure: the given entries are not modified.
 
- T1  Each change that tablets must learn of increments the version. Until all have it the table is ALTERING, and clients
-     get `fully_applied_schema`. Only an ALTERING table has that field: Kudu's master crashes on any other that does.
+Each change that tablets must learn of increments the version. Until all have it the table is ALTERING, and clients get
+`fully_applied_schema`. Only an ALTERING table has that field: Kudu's master crashes on any other that does.
 `now` is in seconds since 1970, and `server_count` is the number of tablet servers that can take replicas.
 `cache_s` is the time for which clients may cache locations, and `label` the dimension label for a policy's ranges.
 """
@@ -155,7 +155,7 @@ def recall(before: pb.SysTablesEntryPB, request: pb.RecallDeletedTableRequestPB,
 
 
 def for_clients(table: pb.SysTablesEntryPB) -> tuple[pb.SchemaPB, pb.PartitionSchemaPB]:
-    """Return the schema that all tablets have (T1), and a partition schema whose bounds are rows of that schema."""
+    """Return the schema that all tablets have, and a partition schema whose bounds are rows of that schema."""
     if not table.HasField("fully_applied_schema"):
         return table.schema, table.partition_schema
     rules = PartitionSchema.from_pb(table.partition_schema, Schema.from_pb(table.schema))
@@ -199,7 +199,7 @@ def _range_changes(rules: PartitionSchema, ranges: Collection[tuple[bytes, bytes
 
 
 def _next_version(table: pb.SysTablesEntryPB, before: pb.SysTablesEntryPB, *, has_tablets: bool = True) -> None:
-    """Raise the schema version; the table is ALTERING until all tablets have it (T1)."""
+    """Raise the schema version; the table is ALTERING until all tablets have it."""
     table.version += 1
     if has_tablets:
         table.state = TableState.ALTERING

@@ -1,7 +1,7 @@
 """The system catalog: a replicated tablet in Kudu's format that maps (entry_type, entry_id) to a serialized message.
 
- C1  A write is atomic: it is one operation in the log, and none of its rows can fail.
- C2  Rows of other types, and fields that this version does not know, are preserved.
+- A write is atomic: it is one operation in the log, and none of its rows can fail.
+- Rows of other types, and fields that this version does not know, are preserved.
 Runs on the event loop; an executor does the reading.
 """
 import asyncio
@@ -111,7 +111,7 @@ class SysCatalog:
 
 
 def write_request(changes: Iterable[Change], check_size: Callable[[Entry, int], None]) -> pb.WriteRequestPB:
-    """Encode changes as one write. `check_size` raises an error for an entry that is too large for a cell (C1)."""
+    """Encode changes as one write. `check_size` raises an error for an entry that is too large for a cell."""
     operations = []
     for kind, entry_id, message in changes:
         cells = {0: bytes([kind]), 1: entry_id}

@@ -1,10 +1,10 @@
 """The tablet servers that have registered with this master. Each master keeps its own list, in memory only.
 
- S1  A UUID has one process. Another is rejected while the registered one responds at its address or, if the addresses
-     differ, while it may only be stalled. A server that cannot follow addresses (Kudu's) keeps its own.
- S2  An address has one live server: when another UUID registers there, the previous one is presumed dead at once.
- S3  An instance's sequence number is the server's clock at its start, and that clock may have been wrong. So a lower
-     number is rejected only while the instance with the higher one is still sending heartbeats.
+- A UUID has one process. Another is rejected while the registered one responds at its address or, if the addresses
+  differ, while it may only be stalled. A server that cannot follow addresses (Kudu's) keeps its own.
+- An address has one live server: when another UUID registers there, the previous one is presumed dead at once.
+- An instance's sequence number is the server's clock at its start, and that clock may have been wrong. So a lower
+  number is rejected only while the instance with the higher one is still sending heartbeats.
 May not touch: files. Runs on the event loop.
 """
 import asyncio
@@ -71,7 +71,7 @@ class TServer:
         self.report_number: int | None = None       # the sequence number of its newest tablet report
         self.follows_addresses = False
         self.confirmed_term = self.confirmed_number = 0     # leader/addresses.py
-        self.is_displaced = False       # Another UUID has registered at its address (S2).
+        self.is_displaced = False       # Another UUID has registered at its address.
         self.lacks_space = False        # by its last heartbeat
         self.enforces_access: bool | None = None        # likewise; None if it does not say
         self.vitals: Vitals | None = None       # likewise; Kudu's tablet servers send none
@@ -205,7 +205,7 @@ class TServers:
 
     async def _check_successor(self, before: TServer, server: TServer, led_term: int | None) -> None:
         has_moved = set(before.addresses) != set(server.addresses)
-        if has_moved and not server.follows_addresses:      # A Kudu server keeps its address (S1).
+        if has_moved and not server.follows_addresses:      # A Kudu server keeps its address.
             raise CallRefused(f"Invalid argument: {before} is attempting to re-register with a different host/port: "
                               f"{quoted(server.registration)}")
         if before.instance != server.instance and (has_moved or not before.is_doubtful):
@@ -217,7 +217,7 @@ class TServers:
             if occupant is Occupant.RIVAL or (has_moved and (may_be_stalled or not before.is_doubtful)) or \
                     self.by_uuid.get(server.uuid) is not before:
                 raise CallRefused(f"Service unavailable: {before} has the same UUID, and may still be running")
-        # A lower number may come from a wrong clock, so it is rejected only while the other instance is alive (S3).
+        # A lower number may come from a wrong clock, so it is rejected only while the other instance is alive.
         if server.instance.instance_seqno < before.instance.instance_seqno and not before.is_doubtful:
             raise CallRefused(f"Already present: a newer instance of {before} has already registered")
 

@@ -1,12 +1,12 @@
 """Admits a new scan within the server's memory limit. Used only on the event loop.
 
- A1  Only a scan that outlives its first RPC needs a grant, which its client may then keep for as long as it likes.
- A2  A scan that gets no grant at once is run on a loan (memory_gate.G6). If one response holds all its rows, it is
-     served. Otherwise the attempt is discarded, unseen by the client. So no paused reader keeps out a short result.
- A3  The first attempt is brief, since a large scan wastes it. The second takes the place of a refusal, and has more
-     time and a larger response.
- A4  An attempt's scan exists only in its worker. So it holds no MemRowSet while the scanner waits for their flush,
-     and a replica that closes meanwhile ends the scanner (scanners.S1).
+- Only a scan that outlives its first RPC needs a grant, which its client may then keep for as long as it likes.
+- A scan that gets no grant at once is run on a loan. If one response holds all its rows, it is served. Otherwise the
+  attempt is discarded, unseen by the client. So no paused reader keeps out a short result.
+- The first attempt is brief, since a large scan wastes it. The second takes the place of a refusal, and has more time
+  and a larger response.
+- An attempt's scan exists only in its worker. So it holds no MemRowSet while the scanner waits for their flush, and a
+  replica that closes meanwhile ends the scanner.
 """
 from collections.abc import Callable
 from functools import partial
@@ -66,7 +66,7 @@ class ScanAdmission:
             self._scanner.grant = grant
 
     async def _attempt(self, loans: Loans, batch_bytes: int, budget_s: float) -> bool:
-        """Return whether the scan has ended within one batch (A2). It may wait `budget_s`, and read for as long."""
+        """Return whether the scan has ended within one batch. It may wait `budget_s`, and read for as long."""
         scanner, size_bytes = self._scanner, self._new.expected_bytes(batch_bytes)
         if not batch_bytes or not await loans.borrow(size_bytes, self._within(budget_s)):
             return False
@@ -84,5 +84,5 @@ class ScanAdmission:
         return not batch.has_more
 
     def _first_batch(self, batch_bytes: int, budget_s: float) -> ScanBatch:
-        """Runs in a worker (A4)."""
+        """Runs in a worker, so that the scan holds no MemRowSet while its scanner waits."""
         return self._new.open(self._at).next(batch_bytes, self._options.scanner_batch_size_rows, budget_s)

@@ -1,15 +1,15 @@
 """The scanner manager: ownership, expiry and limits of a server's open scanners. Used only on the event loop.
 
- S1  A scanner is registered before its first wait, and starts no work after it has ended. So once a tablet's scanners
-     have ended or opened their files (S4), and the workers are done with it, nothing needs that tablet any more.
- S2  Limits reject only new scanners. Open ones can always finish, which frees capacity.
- S3  A worker releases an abandoned scan, since the last reader of a store frees its memory and its blocks.
- S4  A scan that has started outlives its replica: it opens its files before the replica is closed, and the block store
-     keeps a deleted block readable for as long as it is open.
- S5  A scanner whose client has disconnected expires early if a new scan finds no memory. So a client that was killed
-     does not keep others out for --scanner_ttl_ms.
- S6  A scanner's memory is measured after each batch, and again while it is idle: the blocks that it reads become its
-     own when the block cache evicts them.
+- A scanner is registered before its first wait, and starts no work after it has ended. So once a tablet's scanners have
+  ended or opened their files, and the workers are done with it, nothing needs that tablet any more.
+- Limits reject only new scanners. Open ones can always finish, which frees capacity.
+- A worker releases an abandoned scan, since the last reader of a store frees its memory and its blocks.
+- A scan that has started outlives its replica: it opens its files before the replica is closed, and the block store
+  keeps a deleted block readable for as long as it is open.
+- A scanner whose client has disconnected expires early if a new scan finds no memory. So a client that was killed does
+  not keep others out for --scanner_ttl_ms.
+- A scanner's memory is measured after each batch, and again while it is idle: the blocks that it reads become its own
+  when the block cache evicts them.
 """
 import asyncio
 import secrets
@@ -34,7 +34,7 @@ from kudu_storage.rpc.services import Peer
 from kudu_storage.tablet.scans.served_scan import ScanBatch, ServedScan
 
 FINISHED_SCANS_MAX: Final = 100
-RECONNECT_S: Final = 2.0        # that a client has to come back (S5)
+RECONNECT_S: Final = 2.0        # that a client has to come back
 
 
 class Outcome(Enum):
@@ -145,7 +145,7 @@ class Scanners:
         return self.charged_bytes < self._options.scanner_memory_limit_mb * MIB
 
     def add(self, tablet: Readable, peer: Peer, request_bytes: int) -> ServerScanner:
-        """Register a new scanner. Raises CallRefused if a limit is reached (S2)."""
+        """Register a new scanner. Raises CallRefused if a limit is reached."""
         if self._closed:
             raise busy("the server is stopping")
         if len(self._open) >= self._options.scanner_max_count:
@@ -184,7 +184,7 @@ class Scanners:
             self._memory.scan_measured(scanner.grant, scanner.charged_bytes)
 
     def measure(self, scanner: ServerScanner) -> None:
-        """Charge an idle scanner what it holds (S6). Does nothing while a worker uses its scan."""
+        """Charge an idle scanner what it holds. Does nothing while a worker uses its scan."""
         ahead, scan = scanner.ahead, scanner.scan
         if scan is None or scanner.idle_since is None or (ahead is not None and not ahead.done()):
             return
@@ -192,7 +192,7 @@ class Scanners:
         self.charge(scanner, scan.held_bytes() + (0 if rows is None else rows.size_bytes))
 
     def start[Result](self, scanner: ServerScanner, work: Callable[[], Result]) -> asyncio.Future[Result]:
-        """Run work for the scanner in a worker thread. Raises TabletRefusal if it has ended (S1)."""
+        """Run work for the scanner in a worker thread. Raises TabletRefusal if it has ended."""
         scanner.require_alive()
         return self._workers.run(scanner.tablet.tablet_id, work)
 
@@ -218,7 +218,7 @@ class Scanners:
             self._memory.scan_ended(scanner.grant)
         if scanner.ahead is not None:
             scanner.ahead.cancel()
-        if scanner.scan is not None:        # Its last reader frees a store, which must not block the loop (S3).
+        if scanner.scan is not None:        # Its last reader frees a store, which must not block the loop.
             last_reference, scanner.scan = [scanner.scan], None
             self._workers.run(scanner.tablet.tablet_id, last_reference.clear)
 
@@ -236,7 +236,7 @@ class Scanners:
             self._sweep_later()
 
     def end_abandoned(self) -> None:
-        """Expire the scanners whose clients have disconnected (S5)."""
+        """Expire the scanners whose clients have disconnected."""
         before = self._loop.time() - RECONNECT_S
         self._end_those(lambda scanner: scanner.idle_since is not None and scanner.idle_since <= before
                         and scanner.peer is not None and scanner.peer.is_closed, Outcome.EXPIRED)
@@ -246,8 +246,7 @@ class Scanners:
             self.end(scanner, outcome)
 
     async def drop_tablet(self, tablet_id: str) -> None:
-        """Detach scans from a replica that is closing (S4). A scanner without a scan ends, and its client fails over.
-        """
+        """Detach scans from a replica that is closing. A scanner without a scan ends, and its client fails over."""
         self._end_those(lambda scanner: scanner.tablet.tablet_id == tablet_id and scanner.scan is None)
         await asyncio.gather(*(self._detach(scanner) for scanner in self.all()
                                if scanner.tablet.tablet_id == tablet_id))

@@ -1,11 +1,11 @@
 """The four read RPCs of TabletServerService. The event loop validates and responds; worker threads read the rows.
 
- C1  The RPCs of one scanner run one at a time. One that fails, is cancelled or is out of sequence ends the scanner, so
-     no client skips rows that it never received.
- C2  The event loop itself reads only a few rows from memory, which takes less time than a thread switch. A scan that
-     needs no more than that gets its response at once, without a task or a scanner. short_requests.pyx serves
-     the most common of these natively.
- C3  While a response is being sent, a worker prepares the next one, of the same size.
+- The RPCs of one scanner run one at a time. One that fails, is cancelled or is out of sequence ends the scanner, so no
+  client skips rows that it never received.
+- The event loop itself reads only a few rows from memory, which takes less time than a thread switch. A scan that needs
+  no more than that gets its response at once, without a task or a scanner. short_requests.pyx serves the most common of
+  these natively.
+- While a response is being sent, a worker prepares the next one, of the same size.
 """
 import asyncio
 import math
@@ -61,7 +61,7 @@ _DEFAULTS: Final = ScanOptions()
 
 @dataclass(slots=True)
 class _Attempt:
-    """The result of trying to serve a scan in the event loop (C2)."""
+    """The result of trying to serve a scan in the event loop."""
 
     sidecars: Sequence[Sidecar] | None      # of the response, or None if the scan was not served
     validated: NewScan | None               # a scan that was not served, if it was validated already
@@ -164,7 +164,7 @@ class ScanService:
         return self._scanners.all()
 
     def finished_scans(self) -> list[FinishedScan]:
-        """Return the scans that ended last, the latest first. Those that needed no scanner (C2) are not among them."""
+        """Return the scans that ended last, the latest first. Those that needed no scanner are not among them."""
         return list(self._scanners.finished)
 
     async def drop_tablet(self, tablet_id: str) -> None:
@@ -177,7 +177,7 @@ class ScanService:
 
     # -- the calls: each fills its response, and gives the sidecars ----------------------------------------------------
     def _scan_at_once(self, call: Request, request: pb.ScanRequestPB, response: pb.ScanResponsePB) -> _Attempt:
-        """Serve a short scan in the event loop (C2). Any other RPC, and any error, is left to _scan()."""
+        """Serve a short scan in the event loop. Any other RPC, and any error, is left to _scan()."""
         size_bytes = self._bytes_at_once(call, _asked_bytes(request))
         if request.call_seq_id or request.HasField("scanner_id") or not size_bytes:
             return _NOT_ATTEMPTED
@@ -202,7 +202,7 @@ class ScanService:
         return _Attempt(self._fill_response(batch, arrival, response), None)
 
     def _bytes_at_once(self, call: Request, asked_bytes: int | None) -> int:
-        """Return the size limit of a response that the event loop itself may give now (C2), or 0 for none."""
+        """Return the size limit of a response that the event loop itself may give now, or 0 for none."""
         if (len(call.message) > _SMALL_REQUEST_BYTES or self.quiescing or call.peer.unsent_bytes > UNSENT_BYTES_MAX
                 or self._options.scanner_inject_latency_on_each_batch_ms):
             return 0
@@ -416,7 +416,7 @@ class ScanService:
         self._scanners.touch(scanner)
         if size_bytes >= _AHEAD_BYTES_MIN:
             self._note_large_scan()
-        # Prepare the next response while this one is sent (C3).
+        # Prepare the next response while this one is sent.
         if size_bytes >= _AHEAD_BYTES_MIN and self._scanners.has_memory:
             scanner.ahead = self._scanners.start(scanner, self._reading(scanner, size_bytes))
             scanner.ahead.add_done_callback(lambda _: self._scanners.measure(scanner))
@@ -475,7 +475,7 @@ def _is_first_of(request: Message, first: str, second: str) -> bool:
 
 
 def _short_batch(scanner: ServerScanner, size_bytes: int) -> ScanBatch | None:
-    """Serve a short scan in the event loop (C2) after its wait for a snapshot or a barrier. A worker reports errors."""
+    """Serve a short scan in the event loop after its wait for a snapshot or a barrier. A worker reports errors."""
     if scanner.has_waited and scanner.scan is not None:
         with suppress(*READ_ERRORS):
             return scanner.scan.at_once(size_bytes)
