@@ -191,10 +191,10 @@ class Configs:
 
     def check(self) -> None:
         for config in (self.committed, *self.pending):
-            assert is_sound(config), f"C1: {config}"
+            assert is_sound(config), f"invalid config {config}"
         indexes = [c.opid_index for c in (self.committed, *self.pending)]
-        assert indexes == sorted(set(indexes)), f"C2: {indexes}"
-        assert self.active is (self.pending[-1] if self.pending else self.committed), "C2"
+        assert indexes == sorted(set(indexes)), f"configs are out of order: {indexes}"
+        assert self.active is (self.pending[-1] if self.pending else self.committed), "the newest config is not active"
 
 
 def members_text(config: Config) -> str:

@@ -68,10 +68,10 @@ def _check_leader(s: State) -> None:
     assert s.terms.term_at(lead.first_index) == s.term, "R4: the leader's first operation is gone"
     for p in lead.progress.values():
         assert 0 <= p.match_index < p.next_index <= s.terms.last_index + 1, (
-            f"raft/progress.P1: {p.peer_id} has {p.match_index}, next {p.next_index} of {s.terms.last_index}")
-        assert p.in_flight_bytes == sum(size for *_, size in p.in_flight), "raft/progress.P1"
-        assert not p.in_flight or p.in_flight[-1][2] < p.next_index, "raft/progress.P1"
-        assert p.sending is not Sending.COPY or not p.in_flight, "raft/progress.P1"
+            f"{p.peer_id} has {p.match_index}, next {p.next_index} of {s.terms.last_index}")
+        assert p.in_flight_bytes == sum(size for *_, size in p.in_flight), "the bytes in flight do not add up"
+        assert not p.in_flight or p.in_flight[-1][2] < p.next_index, "an operation in flight would be sent again"
+        assert p.sending is not Sending.COPY or not p.in_flight, "operations are in flight during a copy"
     voters = s.configs.active.voters
     index = s.commit_index
     if index >= lead.first_index:

@@ -101,7 +101,7 @@ class Terms:
                 if end > after]
 
     def check(self) -> None:
-        assert self._firsts == sorted(set(self._firsts)), f"T1: {self._firsts}"
-        assert self._terms == sorted(set(self._terms)), f"T1: {self._terms}"
-        assert self._firsts[0] == self.base.index and self._terms[0] == self.base.term, "T2"
-        assert self.last_index >= self._firsts[-1], f"T1: {self.last_index} before {self._firsts[-1]}"
+        assert self._firsts == sorted(set(self._firsts)), f"indexes are out of order: {self._firsts}"
+        assert self._terms == sorted(set(self._terms)), f"terms are out of order: {self._terms}"
+        assert self._firsts[0] == self.base.index and self._terms[0] == self.base.term, "no span at the base"
+        assert self.last_index >= self._firsts[-1], f"last index {self.last_index} is before {self._firsts[-1]}"

@@ -306,6 +306,6 @@ class Agreement:
     def check(self) -> None:
         """Assert the invariants."""
         assert self.agreed_index <= self.own.last and self.passed_index <= self.own.last
-        assert self.divergence is None or (self.is_in_doubt and self.agreed_index == self.divergence.op_index - 1), "C2"
+        assert self.divergence is None or (self.is_in_doubt and self.agreed_index == self.divergence.op_index - 1)
         repeated = self.own.part(2, self.agreed_index)
-        assert repeated.first_difference(self.earlier, 2) is None, "C6"
+        assert repeated.first_difference(self.earlier, 2) is None, "an agreed outcome has changed"

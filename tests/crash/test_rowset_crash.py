@@ -202,7 +202,7 @@ def was_refused(disk: RecordingDisk, call: str) -> bool:
 def after_a_failure(tablet: MiniTablet, step: str, before: Any, live: dict[int, int], expected: Rows, mem: Any,
                     mem_id: int, failed: KuduStorageError) -> None:
     assert tablet.metadata.message is before, "the superblock changed"
-    if step == "flush":     # internals/tablet.C7: inputs go on
+    if step == "flush":     # The inputs stay in use.
         tablet.mem, tablet.mem_id = mem, mem_id
     if isinstance(failed, DirectoryFailed) or not tablet.blocks.live_blocks():
         reopens(tablet, before)     # a sync that failed takes the directory out of use until then

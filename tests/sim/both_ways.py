@@ -1,7 +1,7 @@
 """A core that takes each input both ways: by itself, and as a twin whose fast path is open whenever it can be.
 
 Effects must be equal at each step, so a seed has the same history with and without the fast path. States must be equal
-whenever the fast path closes, and periodically while it stays open (raft/fast_path.X1 to raft/fast_path.X3).
+whenever the fast path closes, and periodically while it stays open.
 """
 from __future__ import annotations
 
@@ -49,14 +49,14 @@ class BothWays(Raft):
                 self._compare()
             theirs = self._twin.step(event, now_us, draw, clock)
         effects = super().step(event, now_us, draw, clock)
-        assert theirs == effects, f"X1: {event} gives {theirs} with the fast path, and {effects} without"
+        assert theirs == effects, f"{event} gives {theirs} with the fast path, and {effects} without"
         if self._unseen == LOOK_EVERY:
             self._compare()
         return effects
 
     def _compare(self) -> None:
         self._unseen = 0
-        assert self._twin.retention_index() == self.retention_index(), "X1: the fast path's retention index differs"
+        assert self._twin.retention_index() == self.retention_index(), "the fast path's retention index differs"
         theirs, ours = self._twin.state, self.state
         _require_equal(theirs, ours)
         if ours.leadership is not None:
@@ -96,6 +96,6 @@ def offer(fast_path: FastPath, event: Any, now_us: int, draw: float) -> bool:
 
 def _require_equal(theirs: Any, ours: Any) -> None:
     names, fields = _FIELDS[type(ours)]
-    assert fields(theirs) == fields(ours), "X1: " + "; ".join(
+    assert fields(theirs) == fields(ours), "; ".join(
         f"{name} is {a} with the fast path, and {b} without"
         for name, a, b in zip(names, fields(theirs), fields(ours), strict=True) if a != b)

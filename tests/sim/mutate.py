@@ -222,10 +222,10 @@ only cost time, are masked by a second rule, or need what the simulators lack (r
 suite runs a sample of the mutations (`tests/sim/test_mutations.py`).
 
 R1 to R17 are the [invariants of Raft](../../docs/internals/raft.md#the-invariants), and W1 to W8 are
-[those of the log](../../docs/architecture.md#rules-of-the-log). Every other label begins with the module that states
-it: `origin` is about [empty directories](../../docs/internals/raft.md#an-empty-directory); `driver`, `log_port`,
-`rounds` and `state_machine` are parts of a [replica](../../docs/internals/replica.md); `wal/core` is the log's native
-core; `raft/fast_path` and `_driver` are the [fast path](../../docs/internals/fast_path.md).
+[those of the log](../../docs/internals/log.md#the-invariants). Other rules are named by their subject: `origin` is
+about [empty directories](../../docs/internals/raft.md#an-empty-directory); `driver`, `log port`, `rounds` and
+`state machine` are parts of a [replica](../../docs/internals/replica.md); the
+[fast path](../../docs/internals/fast_path.md) has its own page.
 
 | rule | mutation | transcript and line, or test, that catches it | first seed that catches it |
 | --- | --- | --- | --- |
@@ -265,7 +265,7 @@ def _print_verdict(verdict: Verdict) -> None:
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("names", nargs="*", help="rules, such as R8 or replica/driver.D2; all by default")
+    parser.add_argument("names", nargs="*", help="rules, such as R8 or driver; all by default")
     parser.add_argument("--core-seeds", type=int, default=SEEDS["core"], help="at most so many for each")
     parser.add_argument("--stack-seeds", type=int, default=SEEDS["stack"])
     parser.add_argument("--workers", type=int, default=2)

@@ -47,7 +47,7 @@ class Observer:
         assert isinstance(request, VoteRequest)
         if not response.granted:
             return
-        assert replica.disk.origin.admitted, f"O1: {replica.name} lost its files, and votes"
+        assert replica.disk.origin.admitted, f"{replica.name} lost its files, and votes"
         candidate, heard = request.candidate_id, self.heard_us.get(replica.name)
         assert request.ignore_live_leader or replica.name not in self._leading, f"R11: leader {replica.name} votes"
         if heard is not None and not request.ignore_live_leader:
@@ -101,7 +101,7 @@ class Observer:
         """R13: what a response without error speaks of is durable."""
         if response.error is not None:
             return
-        assert replica.disk.origin.admitted, f"O1: {replica.name} lost its files, and acknowledges"
+        assert replica.disk.origin.admitted, f"{replica.name} lost its files, and acknowledges"
         for op in (response.last_received_current_leader, response.last_received):
             assert op.index == 0 or replica.disk.durably_holds(op), f"R13: {replica.name} acknowledged {op} too soon"
 
@@ -146,8 +146,7 @@ class Observer:
         self.lost.update((name, op.term, op.index) for op in disk.ops)
 
     def emptied(self, name: str, disk: Any) -> None:
-        """It lost its files, so it cannot keep what it promised by itself; the group must, all the same
-        (origin.O1 to origin.O3).
+        """It lost its files, so it cannot keep what it promised by itself; the group must, all the same.
         `disk`: what it had."""
         self.lost_operations(name, disk)
         self.terms.pop(name, None)

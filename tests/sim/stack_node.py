@@ -170,7 +170,7 @@ class ListenedCore:
         world.steps += 1
         self.current = event
         if self._node.failed:
-            world.violated(f"D3: {self._node.name} failed, and takes {event}")
+            world.violated(f"{self._node.name} failed, and takes {event}")
         if world.log_line is not None:
             world.log_line(received(world.now_us, self._node.name, event))
         term, state = self._raft.state.term, self._raft.state
@@ -302,13 +302,12 @@ class Node:
         return lambda effect: action(effect, perform, core)
 
     def _counted(self, perform: Any) -> Any:
-        """A dying process performs nothing; one may die between any two effects; one that failed must not
-        (replica/driver.D3)."""
+        """A dying process performs nothing; one may die between any two effects; one that failed must not."""
         def counted(effect: Any) -> Any:
             if self.dying:
                 return None
             if self.failed:
-                self.world.violated(f"D3: {self.name} failed, and performs {effect}")
+                self.world.violated(f"{self.name} failed, and performs {effect}")
             if self.effects_until_crash is not None:
                 self.effects_until_crash -= 1
                 if self.effects_until_crash < 0:
@@ -363,7 +362,7 @@ class Node:
             self.world.faults["replica failed"] += 1
             status = replica.status()
             if not status.failure or status.state != "failed" or replica.is_leader:
-                self.world.violated(f"D3: {self.name} failed, and says {status}")
+                self.world.violated(f"{self.name} failed, and says {status}")
             for make in (lambda: replica.propose(b"x"), replica.read_barrier):
                 self.world.loop.create_task(self._is_refused(make))
             # It stays so until somebody comes.
@@ -375,9 +374,9 @@ class Node:
         except (ReplicaFailed, ReplicaClosed):
             return
         except KuduStorageError as error:
-            self.world.violated(f"D3: {self.name} failed, and refuses with {error!r}", error)
+            self.world.violated(f"{self.name} failed, and refuses with {error!r}", error)
         else:
-            self.world.violated(f"D3: {self.name} failed, and does what it is asked")
+            self.world.violated(f"{self.name} failed, and does what it is asked")
 
     # -- what the model hears ------------------------------------------------------------------------------------------
     def _vote(self, effect: Any, perform: Any, _: Any) -> Any:

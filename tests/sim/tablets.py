@@ -33,7 +33,8 @@ class TabletWorld(World):
     timing = replace(TIMING, kudu_rules=True, slow_answer_us=600 * MS, rest_us=3000 * MS, follower_failed_us=1000 * MS)
     has_incarnations = False
     records_floors = True
-    leader_within_us = World.leader_within_us + 2 * TIMING.election_timeout_us      # raft.K8
+    # For tablets, a real election may take two timeouts longer.
+    leader_within_us = World.leader_within_us + 2 * TIMING.election_timeout_us
     option = " --tablets"
 
     def __init__(self, seed: int, voter_count: int | None = None, log_line: Callable[[str], None] | None = None,
@@ -71,15 +72,15 @@ class TabletWorld(World):
         super().send(sender, to, message)
 
     def _judge_as_kudu(self, node: Node, to: str, request: UpdateRequest) -> None:
-        assert not request.rests, f"Q3: {to} is told to rest"
+        assert not request.rests, f"{to} is told to rest"
         lacking = node.disk.ops[request.preceding.index:]
-        assert not (request.safe_time and request.runs), f"K1: {to} gets a safe time with operations"
-        assert all(op.timestamp > request.safe_time for op in lacking), f"K1: {to} lacks what is called safe"
+        assert not (request.safe_time and request.runs), f"{to} gets a safe time with operations"
+        assert all(op.timestamp > request.safe_time for op in lacking), f"{to} lacks what is called safe"
         others = [call for call, what in self._calls.items()
                   if call[:2] == (node.name, node.life) and what == (to, request.term)]
         # A peer that was removed and added again is a new one to its leader.
         was_out = any(op.config is not None and op.config.peer(to) is None for op in node.disk.ops)
-        assert not others or was_out, f"K2: {to} has two requests under way"
+        assert not others or was_out, f"{to} has two requests under way"
 
     def _time_out(self, node: Node, call: tuple[str, int, int]) -> None:
         if call in self._calls and call[1] == node.life:

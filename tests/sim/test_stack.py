@@ -68,7 +68,8 @@ def test_a_driver_that_does_not_wait_for_the_vote_is_noticed(monkeypatch: pytest
         self._perform_effects(effects, at)
 
     # It does not wait for its admission to the group, either: which of the two is noticed first is the seeds' business.
-    assert fails(monkeypatch, "consensus.member.driver.Driver._wait_for", impatient)[:2] in ("R3", "O1")
+    violation = fails(monkeypatch, "consensus.member.driver.Driver._wait_for", impatient)
+    assert violation.startswith("R3") or " lost its files, and " in violation
 
 
 def test_a_log_port_that_reports_too_early_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:

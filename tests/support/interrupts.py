@@ -15,7 +15,7 @@ TESTS = str(Path(__file__).parents[1])
 
 
 def take_what_waits() -> None:
-    """A Ctrl-C in a call's last finalizer is raised when the next function begins (uninterrupted.U7)."""
+    """A Ctrl-C in a call's last finalizer is raised when the next function begins."""
 
 
 def interrupted(call: Callable[[], object], at: int, signum: int = signal.SIGINT) -> LineInterrupt:

@@ -133,7 +133,7 @@ def _check_storage(_: bool, maintenance: ReplicaMaintenance, *__: object) -> Non
 
 
 def _check_retention(oldest_index: int, kept: KeptLog) -> None:
-    """log_retention.K3: the operations for lagging peers begin where a segment ends."""
+    """The operations for lagging peers begin where a segment ends."""
     assert oldest_index - 1 in {0, *(facts.last_index for facts in kept.log.segments())}, "peers lose a kept segment"
 
 

@@ -1,11 +1,11 @@
 """What a power loss leaves of a simulated disk: the changes in its journal (kernel/disk.c) are partly undone.
 
-P1  Names change in order, as in a journaling file system. Syncing any directory makes all earlier ones durable.
-P2  A file's bytes and size are durable once the file was synced. Syncing a file says nothing about its name.
-P3  Of the later changes, each file keeps a prefix of its own. The first write that it loses may be torn at a sector.
-P4  A file may keep its new size while it loses the bytes, which then read as zeros.
-P5  What is older than WRITEBACK_S is durable without a sync.
-P6  Of a write into preallocated space, one sector may be lost while those after it are kept.
+- Names change in order, as in a journaling file system. Syncing any directory makes all earlier ones durable.
+- A file's bytes and size are durable once the file was synced. Syncing a file says nothing about its name.
+- Of the later changes, each file keeps a prefix of its own. The first write that it loses may be torn at a sector.
+- A file may keep its new size while it loses the bytes, which then read as zeros.
+- What is older than WRITEBACK_S is durable without a sync.
+- Of a write into preallocated space, one sector may be lost while those after it are kept.
 """
 from __future__ import annotations
 
@@ -67,7 +67,7 @@ def _undo_contents(path: str, lost: list[Entry], rng: random.Random) -> None:
 
 
 def _lose_sector(path: str, entry: Entry, lost: list[Entry], rng: random.Random) -> None:
-    """P6. Without a payload, the entry has replaced only zeros."""
+    """Lose one sector of a write into preallocated space. Without a payload, the entry has replaced only zeros."""
     end = entry.offset + entry.size
     if not entry.payload and entry.size and end <= min(entry.old_file_size, os.path.getsize(path)):
         first = _torn_at(entry, rng)

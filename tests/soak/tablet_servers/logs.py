@@ -1,9 +1,9 @@
 """A verifier over the logs of all replicas. It looks again and again, since servers collect their segments.
 
- V1  An index is committed with one term, on all replicas and for all time.
- V2  Operations with the same term and index are the same operation.
- V3  The timestamps of committed writes rise with their indexes.
- V4  A client's request is committed at one index.
+- An index is committed with one term, on all replicas and for all time.
+- Operations with the same term and index are the same operation.
+- The timestamps of committed writes rise with their indexes.
+- A client's request is committed at one index.
 """
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ class TabletLog:
         self.operations: dict[tuple[int, int], Logged] = {}     # by index and term
 
     def add(self, entry: Any, where: object) -> None:
-        """Take in a LogEntryPB (V1, V2)."""
+        """Take in a LogEntryPB."""
         if entry.type == COMMIT:
             op_id = entry.commit.commited_op_id
             if (term := self.committed.setdefault(op_id.index, op_id.term)) != op_id.term:
@@ -50,7 +50,7 @@ class TabletLog:
                 raise Broken(f"{where} has {logged} as {message.id.term}.{message.id.index}, another log has {known}")
 
     def verify(self, tablet_id: str) -> None:
-        """V3, V4"""
+        """Check that timestamps rise, and that no request was committed twice."""
         writes = [(index, logged) for (index, term), logged in sorted(self.operations.items())
                   if self.committed.get(index) == term and logged.kind == WRITE_OP]
         for (_, before), (index, after) in itertools.pairwise(writes):

@@ -143,8 +143,7 @@ class BlockScript:
 
 
 def judge(manager: LogBlockManager | FileBlockManager, promise: Promise, sizes: dict[int, int]) -> None:
-    """Each block is whole or is not; what was reported durable is there, what was deleted is not
-    (blocks/manager.B1 to blocks/manager.B3)."""
+    """Each block is whole or is not; what was reported durable is there, what was deleted is not."""
     live = manager.live_blocks()
     assert promise.durable <= live.keys(), f"lost: {promise.durable - live.keys()}"
     assert not promise.deleted & live.keys(), f"came back: {promise.deleted & live.keys()}"

@@ -2,10 +2,10 @@
 
 The recording is replayed up to the crash. Then everything that no sync covers is in doubt, more than any one file
 system would put it in doubt:
- D1  A name made, removed or moved is certain only after a sync of its directories; until then it may be undone.
- D2  Bytes, sizes and allocations are certain only after a sync of their file, and then all of them.
- D3  What is in doubt is lost, kept, cut at a sector or page, or kept sector by sector in any order.
- D4  A sector (512 bytes) or page is what it was at one moment since the last sync: with a write it has those before.
+- A name made, removed or moved is certain only after a sync of its directories; until then it may be undone.
+- Bytes, sizes and allocations are certain only after a sync of their file, and then all of them.
+- What is in doubt is lost, kept, cut at a sector or page, or kept sector by sector in any order.
+- A sector (512 bytes) or page is what it was at one moment since the last sync: with a write it has those before.
 May not touch: the log. It knows file calls only.
 """
 from __future__ import annotations
@@ -297,7 +297,7 @@ def _tear(fd: int, doubtful: list[_Change], unit: int, rng: random.Random) -> No
 
 
 def _scramble(fd: int, doubtful: list[_Change], unit: int, rng: random.Random) -> None:
-    """Each sector as it was at a moment of its own (D4)."""
+    """Each sector as it was at a moment of its own."""
     moments: dict[int, int] = {}
     for position, change in enumerate(doubtful):
         for part in _units(change, unit):

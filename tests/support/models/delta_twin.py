@@ -58,7 +58,7 @@ class RowState:
 
 def apply_deltas(base: Sequence[Cells], first_row: int, undos: Sequence[Sequence[Change]],
                  redos: Sequence[Sequence[Change]], applied: Applied) -> list[RowState]:
-    """Rows [first_row, first_row + len(base)) at a snapshot, by docs/internals/tablet.V1 to docs/internals/tablet.V4.
+    """Rows [first_row, first_row + len(base)) at a snapshot, by the rules in docs/internals/tablet.md.
 
     `undos` and `redos` are stores, each in its file order. Equal timestamps keep the order of stores and cells.
     """
@@ -98,7 +98,7 @@ def state_at(ops: Sequence[Op], applied: Applied) -> RowState | None:
 
 
 def shown_in_diff(ops: Sequence[Op], since: Applied, until: Applied) -> bool:
-    """docs/internals/tablet.V6:  something happened in between, and the row is not dead at both ends."""
+    """Something happened in between, and the row is not dead at both ends."""
     if not any(until(op.timestamp) and not since(op.timestamp) for op in ops):
         return False
     ends = [state_at(ops, end) for end in (since, until)]

@@ -2,10 +2,10 @@
 
 A moment is what was true once so many disk calls were made. After a crash behind call k the log must be one that the
 last moment at or before k allows:
- H1  Every entry acknowledged is there.
- H2  What is there is a prefix of what was appended, from the first index on, each with its payload.
- H3  Nothing that was truncated comes back once truncate_after has returned; before, all or a part may be there.
- H4  Collected entries may be there or not; no others are missing at the front.
+- Every entry acknowledged is there.
+- What is there is a prefix of what was appended, from the first index on, each with its payload.
+- Nothing that was truncated comes back once truncate_after has returned; before, all or a part may be there.
+- Collected entries may be there or not; no others are missing at the front.
 """
 from __future__ import annotations
 

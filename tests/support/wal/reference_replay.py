@@ -3,11 +3,11 @@
 It takes parsed LogEntryPB messages in file order and the first segment's schema, and shares nothing with the native
 code but the schema classes. Its own proof is that it gives the rows of the stored tablets' truth files.
 
-P1  Operations are applied in index order, each at most once.
-P2  A REPLICATE of index i voids every logged operation of index >= i that has no COMMIT.
-P3  The COMMIT says, row by row, what happened; only pending operations (asked for) are worked out from the rows.
-P4  A log that does not start at index 1, or whose COMMITs were rewritten (`skip_on_replay`), is not whole: a key that
-    it has not told about is unknown then, not absent, and a row is shown only when all of it follows from this log.
+- Operations are applied in index order, each at most once.
+- A REPLICATE of index i voids every logged operation of index >= i that has no COMMIT.
+- The COMMIT says, row by row, what happened; only pending operations (asked for) are worked out from the rows.
+- A log that does not start at index 1, or whose COMMITs were rewritten (`skip_on_replay`), is not whole: a key that it
+  has not told about is unknown then, not absent, and a row is shown only when all of it follows from this log.
 """
 from __future__ import annotations
 

@@ -90,10 +90,10 @@ def check_all_states(outcomes):
 
     def check(cores):
         for at, index in enumerate(range(FIRST, last + 1)):
-            assert len({bool(outcomes[name][at]) for name in NAMES if cores[name].agreed_index >= index}) <= 1, "C1"
-        assert not cores["b"].passed_index and not cores["c"].passed_index, "C3"
+            assert len({bool(outcomes[name][at]) for name in NAMES if cores[name].agreed_index >= index}) <= 1
+        assert not cores["b"].passed_index and not cores["c"].passed_index, "a follower has gone on alone"
         if outcomes[LEADER][0] == SUCCESS and {outcomes[name][0] for name in "bc"} <= {SUCCESS, QUOTA}:
-            assert cores[LEADER].divergence is None or cores[LEADER].divergence.op_index > FIRST, "C8"
+            assert cores[LEADER].divergence is None or cores[LEADER].divergence.op_index > FIRST, "a quota has won"
 
     ends = search(outcomes, check)
     assert ends

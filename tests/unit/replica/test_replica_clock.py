@@ -145,8 +145,7 @@ async def test_clock_skew_is_logged_once_per_peer_until_it_is_corrected() -> Non
 
 @in_virtual_time
 async def test_a_response_from_the_future_does_not_move_the_clock() -> None:
-    """What peers promise is never more than what this leader promised itself (safe_time.S1), so it cannot move
-    anything."""
+    """What peers promise is never more than what this leader promised itself, so it cannot move anything."""
     bench = Bench()
     response = UpdateResponse("b", 1, time_floor=now_hybrid(AHEAD_US_MAX + 60 * SECOND_US))
     bench.driver.received("b", response, None)

@@ -33,7 +33,7 @@ class LoadClock:
 
 def drive(tablet: LoadedTablet, seconds: float, *, maintain: bool = True) -> None:
     def flush_under_pressure() -> None:
-        """Stands in for the scheduler's extra thread (S10)."""
+        """Stands in for the scheduler's extra thread."""
         if MemoryFacts(tablet.memory_bytes, BUDGET_BYTES).is_short:
             scheduler._run_one(_ALL_BUT_FLUSHES)
 

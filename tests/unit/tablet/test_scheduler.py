@@ -823,7 +823,7 @@ def test_the_budget_follows_the_lowest_limit_of_nested_control_groups(tmp_path, 
         assert default_budget_bytes() == budget_mib * MIB
 
 
-# -- many tablets (scheduler.S9) ---------------------------------------------------------------------------------------
+# -- many tablets ------------------------------------------------------------------------------------------------------
 class Counted(FakeTablet):
     looks = 0
 

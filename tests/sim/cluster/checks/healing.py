@@ -83,7 +83,7 @@ def _leftovers(run: Run, census: Census) -> Iterator[str]:
 
 @check(order=8)
 def every_data_directory_is_used(run: Run) -> None:
-    """A new one that was too full to be formatted has failed until a restart (blocks/directories.D2)."""
+    """A new one that was too full to be formatted has failed until a restart."""
     unformatted = re.findall(r"cannot add the data directory (.*?): .*No space left", run.timeline())
     for server in run.cluster.servers:
         if any(str(path.parent) in unformatted for path in _unused_directories(server)):

@@ -1,10 +1,10 @@
 /* The simulated kernel: a library that is preloaded into Python and replaces the C library's threads, clocks, entropy,
  * sockets and file writes. The servers and the client run on it unchanged.
  *
- * K1  Exactly one thread of all simulated processes runs at a time, so nothing here needs a lock.
- * K2  Every choice comes from a generator that the seed initializes, and none depends on an address or on real time.
- * K3  A simulated socket never reaches the machine's network, and a name is never looked up in the real DNS.
- * K4  Before sim_begin(), and in threads that it does not know, every function is the C library's own.
+ * - Exactly one thread of all simulated processes runs at a time, so nothing here needs a lock.
+ * - Every choice comes from a generator that the seed initializes, and none depends on an address or on real time.
+ * - A simulated socket never reaches the machine's network, and a name is never looked up in the real DNS.
+ * - Before sim_begin(), and in threads that it does not know, every function is the C library's own.
  *
  * Functions named sim_* are the interface for Python (__init__.py).
  */
@@ -98,7 +98,7 @@ typedef struct {
 } Descriptor;
 
 extern Kernel *kernel;
-extern __thread int self __attribute__((tls_model("initial-exec")));     /* NONE outside of the simulation (K4) */
+extern __thread int self __attribute__((tls_model("initial-exec")));     /* NONE outside of the simulation */
 extern Descriptor descriptors[DESCRIPTORS_MAX];
 
 #define IS_SIMULATED (self != NONE)

@@ -387,7 +387,7 @@ def until_it_has_diverged(member, rng):
 
 
 def fail_alone(members, rng):
-    """A leader whose followers are late too would go on with its wrong state (agreement.C3)."""
+    """A leader whose followers are late too would go on with its wrong state."""
     member = rng.choice(members)
     for one in members:
         one.process.call(catch_up)
