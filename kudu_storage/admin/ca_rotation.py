@@ -1,7 +1,7 @@
 """Rotation of the cluster's CA. The state is in the masters' catalog, so each step can be interrupted and repeated.
 
-A1  A rotation starts only if every master can follow it.
-A2  The previous CA is dropped only after every server has presented a certificate of the new one in a TLS handshake.
+- A rotation starts only if every master can follow it.
+- The previous CA is dropped only after every server has presented a certificate of the new one in a TLS handshake.
 """
 import asyncio
 from collections.abc import Callable
@@ -51,7 +51,7 @@ class CaRotation:
     async def start(self) -> None:
         """Generate a new CA unless a rotation is in progress, and wait until the servers that can use it do."""
         state, servers = await self._wait("before changing anything", lambda one, _: one.error if one.is_master else "")
-        # Every master must be able to follow the rotation (A1).
+        # Every master must be able to follow the rotation.
         if older := [one.name for one in servers if one.is_master and one.version is None]:
             raise statuses.cluster_error(statuses.NOT_SUPPORTED, f"{_ONLY_NEW_MASTERS}, unlike {', '.join(older)}")
         self._record("A rotation may be in progress, during which servers trust both CAs. It cannot be undone.")
@@ -76,7 +76,7 @@ class CaRotation:
                                          advice="this command without --finish first")
         self._record("The rotation is not finished, so servers may still trust the previous CA.", "--finish")
         while state.previous_certificate:
-            # Each server must first present a certificate of the new CA (A2).
+            # Each server must first present a certificate of the new CA.
             state, _ = await self._wait("to drop the previous CA, which is still trusted", _lag)
             state = await self._call(pb.RotateCaRequestPB(step="FINISH", version=state.version))
         _, servers = await self._wait("for the servers to drop the previous CA", _lag)

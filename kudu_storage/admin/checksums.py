@@ -1,7 +1,7 @@
 """The checksum scan of ksck: each tablet server checksums its replicas, at one snapshot for each tablet.
 
- C1  A server scans only a few replicas at a time. A tablet starts when all its servers have a free slot.
- C2  After a timeout, the result has the checksums that were complete.
+- A server scans only a few replicas at a time. A tablet starts when all its servers have a free slot.
+- After a timeout, the result has the checksums that were complete.
 """
 import asyncio
 from collections.abc import Callable, Sequence

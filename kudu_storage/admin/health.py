@@ -1,9 +1,8 @@
 """The health checks of `cluster ksck`, computed from the responses that survey.py collected. Pure.
 
- K1  The same responses give the same report as Kudu's tool: the same findings, in its words and order. Only the
-     comparison of clocks is an addition.
- K2  An error reduces availability or shows that something is wrong. A warning is something that an operator should
-     know.
+- The same responses give the same report as Kudu's tool: the same findings, in its words and order. Only the comparison
+  of clocks is an addition.
+- An error reduces availability or shows that something is wrong. A warning is something that an operator should know.
 """
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Mapping, Sequence

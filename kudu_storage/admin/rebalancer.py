@@ -1,16 +1,16 @@
 """Rebalances a cluster: surveys it, plans (kudu_storage.admin.rebalancing), and runs the moves.
 
- A1  All state is in the tablets' Raft configurations, so a run can be interrupted at any time. The next one first
-     finishes the moves that it finds in flight.
- A2  Kudu has no lock for rebalancing. A run that sees new moves begin while it waits for those has met another
-     rebalancer, and fails before it has begun a move of its own.
- A3  A failed move ends its plan. Once the other moves have finished, the cluster is surveyed and planned again.
- A4  A move whose target is down, or is ignored and copies nothing, is cancelled. The cluster would wait for minutes.
- A5  A move that another command cancels ends the run. The next plan would only begin it again.
- A6  A plan that depends on free space is made after the sources of earlier moves have deleted their replicas. It
-     begins no move after a minute, because writes use space too.
- A7  Replicas are swapped for their sizes only while their counts need no move. No swap returns a replica to a server
-     that it has left in this run, so the run ends however the sizes change.
+- All state is in the tablets' Raft configurations, so a run can be interrupted at any time. The next one first finishes
+  the moves that it finds in flight.
+- Kudu has no lock for rebalancing. A run that sees new moves begin while it waits for those has met another rebalancer,
+  and fails before it has begun a move of its own.
+- A failed move ends its plan. Once the other moves have finished, the cluster is surveyed and planned again.
+- A move whose target is down, or is ignored and copies nothing, is cancelled. The cluster would wait for minutes.
+- A move that another command cancels ends the run. The next plan would only begin it again.
+- A plan that depends on free space is made after the sources of earlier moves have deleted their replicas. It begins no
+  move after a minute, because writes use space too.
+- Replicas are swapped for their sizes only while their counts need no move. No swap returns a replica to a server that
+  it has left in this run, so the run ends however the sizes change.
 """
 import asyncio
 import math
@@ -49,7 +49,7 @@ lazy from kudu_storage.admin.undo import UndoLog
 lazy from kudu_storage.client.cluster.cluster import Cluster
 
 TURN_AUTOMATIC_OFF: Final = "kudu-storage master set_flag_for_all MASTERS auto_rebalancing_enabled false"
-_PLAN_AGE_S_MAX: Final = 60.0   # Writes use space too, so a plan becomes outdated (A6).
+_PLAN_AGE_S_MAX: Final = 60.0   # Writes use space too, so a plan becomes outdated.
 _BOOTSTRAPPING: Final = 0       # kudu.tablet.TabletStatePB
 _RESURVEY_S: Final = 10.0       # without a finished move; a server may have failed
 _PAUSE_S_MIN, _PAUSE_S_MAX = 0.2, 5.0   # between two surveys that find nothing to do yet
@@ -210,7 +210,7 @@ class Rebalancer:
             await self._cancel_hopeless_moves(report)
             check_servers(report, settings)
             moved_count, changing = self.moved_count, _changing(report)
-            # Kudu has no lock for rebalancing (A2).
+            # Kudu has no lock for rebalancing.
             if inherited is not None and (foreign := _replaced(changing) - inherited):
                 raise statuses.cluster_error(
                     statuses.ILLEGAL_STATE, f"another rebalancer is moving replicas, among them one of tablet "
@@ -249,7 +249,7 @@ class Rebalancer:
         return [move for move in moves if move.tablet_id not in degraded or (move.tablet_id, move.source) in down]
 
     def _plan_swaps(self, report: Report, *, as_if_healthy: bool = False) -> list[Swap]:
-        """Plan swaps that even out sizes. None undoes an earlier one, so that the run ends (A7)."""
+        """Plan swaps that even out sizes. None undoes an earlier one, so that the run ends."""
         settings = self._settings
         if settings.size_imbalance_threshold is None:
             return []
@@ -266,7 +266,7 @@ class Rebalancer:
         return [swap.smaller for swap, planned in swaps.items() if voters.get(swap.smaller.tablet_id) == planned]
 
     def _awaited_space(self, report: Report) -> str:
-        """Describe space that finished moves have yet to free, or return "" if there is none (A6)."""
+        """Describe space that finished moves have yet to free, or return "" if there is none."""
         if self._settings.free_percent_min is None:
             return ""
         servers, tablets = report.survey.tablet_servers, {tablet.id: tablet for tablet in report.tablets}
@@ -344,7 +344,7 @@ class Rebalancer:
                 f"aborting: {obstacle}", advice="kudu-storage cluster doctor") from None
 
     async def _step_down_replaced_leaders(self, changing: dict[str, pb.ConsensusStatePB]) -> None:
-        """A leader is not evicted, and Kudu's master does not ask it to step down (A1)."""
+        """A leader is not evicted, and Kudu's master does not ask it to step down."""
         for tablet_id, state in changing.items():
             peers = state.committed_config.peers
             if not any(peer.attrs.promote for peer in peers) and \
@@ -354,7 +354,7 @@ class Rebalancer:
                     await members.step_down(await members.replica(state.leader_uuid))
 
     async def _cancel_hopeless_moves(self, report: Report) -> None:
-        """Cancel the moves whose targets will not copy, for which the cluster would wait for minutes (A4)."""
+        """Cancel the moves whose targets will not copy, for which the cluster would wait for minutes."""
         goals, servers = self._settings.goals, report.survey.tablet_servers
         for tablet_id, state in _changing(report).items():
             if not any(peer.attrs.replace for peer in state.committed_config.peers):
@@ -368,7 +368,7 @@ class Rebalancer:
                         await self._members(tablet_id).cancel_move(target)
 
     async def _run_plan(self, moves: list[Move]) -> str:
-        """Run the moves, and return why the last failed one did, or "" (A3)."""
+        """Run the moves, and return why the last failed one did, or ""."""
         schedule, failure = Schedule(moves, self._settings.moves_per_server_max), ""
         running: dict[asyncio.Task[None], Move] = {}
         age = Deadline(math.inf if self._settings.free_percent_min is None else _PLAN_AGE_S_MAX)
@@ -388,7 +388,7 @@ class Rebalancer:
                         task.result()
                         self._count(move)
                         self._stale = Deadline(self._settings.staleness_s_max)
-                    except MoveCancelled:       # The next plan would only begin it again (A5).
+                    except MoveCancelled:       # The next plan would only begin it again.
                         raise
                     except ClusterError as error:
                         schedule.abandon()

@@ -1,7 +1,7 @@
 """Reads all rows of a table for a command, several tablets at a time, and reports each tablet when it is done.
 
- T1  The scanners on the servers stay open however long the reader pauses between blocks: its output may go to a pager.
- T2  A snapshot scan reads all tablets at one timestamp, as in cluster/table_scan.A1.
+- The scanners on the servers stay open however long the reader pauses between blocks: its output may go to a pager.
+- A snapshot scan reads all tablets at one timestamp, as in cluster/table_scan.py.
 """
 import asyncio
 from collections import deque

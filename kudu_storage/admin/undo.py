@@ -1,9 +1,9 @@
 """What a command has changed in a cluster so far, so that it can be undone or reported if the command fails.
 
- U1  A change is recorded before it is requested, because a request that fails or is cancelled may have taken effect.
- U2  A change stays recorded until its undoing has succeeded. So the report is right whenever the command ends, also
-     after a second interrupt.
- U3  Undoing prints nothing, so it does not depend on a terminal that may be gone.
+- A change is recorded before it is requested, because a request that fails or is cancelled may have taken effect.
+- A change stays recorded until its undoing has succeeded. So the report is right whenever the command ends, also after
+  a second interrupt.
+- Undoing prints nothing, so it does not depend on a terminal that may be gone.
 """
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
@@ -39,7 +39,7 @@ class UndoLog:
 
     def record(self, subject: str, kind: str, left: Step, undo: Callable[[], Awaitable[object]] | None = None,
                undone: str = "") -> None:
-        """Record a change (U1), in place of an earlier one of that subject and kind.
+        """Record a change, in place of an earlier one of that subject and kind.
 
         Args:
             left: What to report if the change stays.
@@ -76,7 +76,7 @@ class UndoLog:
                 except ClusterError as error:
                     errors.append(error)
                 else:
-                    del self._changes[key]      # Only now, so that the report is right after an interrupt (U2).
+                    del self._changes[key]      # Only now, so that the report is right after an interrupt.
                     self._undone.append(change.undone)
 
         await asyncio.gather(*(undo_one(key, change) for key, change in self._changes.items()))

@@ -118,7 +118,7 @@ def store_backup(repository: Repository, roots: ServerRoots, name: str, provider
             repository.create_home(home, permissions_for_home(roots, home))
             if not earlier:
                 claim = stack.enter_context(claimed(repository, home, backup_id, [], is_required=True))
-            # Look again after claiming, since the backup may have expired before the claim (claims.C1).
+            # Look again after claiming, since the backup may have expired before the claim.
             base = next((one.packs for one in newest if (one.directory_id, one.key) == (record.directory_id, record.key)
                          and is_there(home / RECORDS / one.id)), [])
             record = replace(record, is_automatic=is_automatic, packs=Packs(repository, home, server_key).store(
@@ -137,7 +137,7 @@ def _write_record(repository: Repository, home: Location, record: Record, claim:
     path, data = home / RECORDS / record.id, encode_checked(record.to_json())
     if is_there(claim):
         repository.write(path, data)
-    if not is_there(claim):     # Without its claim, the packs of this backup may have been deleted (claims.C3).
+    if not is_there(claim):     # Without its claim, the packs of this backup may have been deleted.
         repository.delete(path)
         raise WaitTimeout("`archive expire` has taken this backup for abandoned, because it ran for a day",
                           path=str(home), advice="check the clocks, and back up again")

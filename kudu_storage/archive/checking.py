@@ -236,7 +236,7 @@ def _segment_problems(service: Service, source: SourceDir, tablet_id: str) -> It
                 with open_segment(path) as segment:
                     verify_segment(segment, tablet_id, lambda: None)
             except MissingKey:
-                # The copy of a backup's last segment may have a key that was rotated since (history/segments.V5).
+                # The copy of a backup's last segment may have a key that was rotated since.
                 if sequence > min(end.sequence for end in ends):
                     raise
             except (CorruptionError, Unsupported) as error:

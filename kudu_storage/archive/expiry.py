@@ -1,13 +1,13 @@
 """Deletes the backups and the archived segments that a retention policy does not need.
 
-X1  The policy counts the backups of the service and of the directories that it has succeeded, but only those that are
-    intact and on their source's own history. A source that counts keeps one.
-X2  The order is: retirements, records, packs, and each timeline's segments from the oldest on. Packs and segments are
-    deleted because no record or claim needs them, so the next run finishes what a killed one has begun.
-X3  A timeline keeps its last segment with operations, by which its log and other branches recognize it.
-X4  A timeline is shortened only if its directory has a backup, or it was retired. One that another name still
-    counts is not retired.
-X5  It needs no space before it has freed some: a write that fails is repeated after all deletions.
+- The policy counts the backups of the service and of the directories that it has succeeded, but only those that are
+  intact and on their source's own history. A source that counts keeps one.
+- The order is: retirements, records, packs, and each timeline's segments from the oldest on. Packs and segments are
+  deleted because no record or claim needs them, so the next run finishes what a killed one has begun.
+- A timeline keeps its last segment with operations, by which its log and other branches recognize it.
+- A timeline is shortened only if its directory has a backup, or it was retired. One that another name still counts is
+  not retired.
+- It needs no space before it has freed some: a write that fails is repeated after all deletions.
 """
 import contextlib
 import itertools
@@ -96,7 +96,7 @@ class _Plan:
 
     def __init__(self, service: Service, retention: Retention) -> None:
         self.service, self._retention, self._checks = service, retention, PackChecks(service.home)
-        # Clones of a volume fork its logs, and nothing expires until the user chooses one (archive/services.S4).
+        # Clones of a volume fork its logs, and nothing expires until the user chooses one.
         self.forked = {source: fork for source in service.current if (fork := source.clone_error())}
         self.problems = [*corrupt_records(service), *(f"nothing expires: {fork}" for fork in self.forked.values())]
         oldest = {source: self._oldest_kept(source) for source in service.current}
@@ -127,7 +127,7 @@ class _Plan:
         return source.last_used < horizon.started or (bool(source.records) and not self.service.has_gone_on(source))
 
     def _oldest_kept(self, source: SourceDir) -> Record | None:
-        """Return the backup with which a source fulfils the policy, or None if it does not yet (X1)."""
+        """Return the backup with which a source fulfils the policy, or None if it does not yet."""
         if source in self.forked:
             return None
         usable = source.records[::-1]
@@ -158,7 +158,7 @@ class _Plan:
 
 
 class _Deletion:
-    """Performs plans (X2). A dry run takes the same decisions."""
+    """Performs plans. A dry run takes the same decisions."""
 
     def __init__(self, catalog: Catalog, is_dry: bool) -> None:
         self._catalog, self._repository, self._is_dry = catalog, catalog.repository, is_dry
@@ -195,7 +195,7 @@ class _Deletion:
                             tuple(sorted(shown & {*plan.deleted})), count, tuple(plan.problems))
 
     def _write(self, write: Callable[[], None]) -> None:
-        """X5. An object store at its quota has no error code of its own."""
+        """Write now, or else after all deletions. An object store at its quota has no error code of its own."""
         try:
             write()
         except OSError:
@@ -211,7 +211,7 @@ class _Deletion:
             self._write(partial(self._repository.write, home / RETIRED / retirement_of(branch), b""))
 
     def _first_needed(self, plan: _Plan, retired: list[Branch], needed: list[Record]) -> Iterator[tuple[Branch, int]]:
-        """Yield the name's timelines that may be shortened, each with the first segment that a backup needs (X4)."""
+        """Yield the name's timelines that may be shortened, each with the first segment that a backup needs."""
         owners = {branch: source for source in plan.service.sources for branch in source.branches}
         earlier = {path.name for path in entries(plan.service.home / RETIRED)}
         for tablet_id, history in self._catalog.histories.items():
@@ -238,7 +238,7 @@ class _Deletion:
     def _shorten(self, branch: Branch, first: int) -> int:
         """Delete a timeline's segments below a number, and return how many."""
         timeline = branch.timeline
-        # Keep a segment with operations, by which the timeline is recognized (X3).
+        # Keep a segment with operations, by which the timeline is recognized.
         while timeline.has(first) and (outline := timeline.outline(first)) and not outline.last_index:
             first -= 1
         runs = [old for run in timeline.runs if (old := range(run.start, min(run.stop, first)))]
@@ -271,8 +271,8 @@ def _still_needed(repository: Repository, own: Location, *, is_dry: bool) -> tup
     needed, writers = [], set()
     for home in repository.homes():
         with contextlib.suppress(*(() if home == own else (PermissionError,))):     # It is another user's.
-            # A claim that has become stale only now has not been removed, so its backup may still complete.
-            # Claims are read before records, so that a new backup shows in one of them (claims.C1).
+            # A claim that has become stale only now has not been removed, so its backup may still complete. Claims are
+            # read before records, so that a new backup shows in one of them.
             claims = [claim for claim in read_claims(home) if not (is_dry and claim.is_stale)]
             records, corrupt = read_records(home)
             needed += [*(record for claim in claims for record in claim.records), *records]

@@ -168,7 +168,7 @@ def first_timestamp(history: History) -> int | None:
 
 
 def rebuilt_at(history: History) -> int | None:
-    """Return when a rebuild has created a tablet, whose first segment then has only operation 2 (new_tablet.I3)."""
+    """Return when a rebuild has created a tablet, whose first segment then has only operation 2 (new_tablet.py)."""
     outline = history.branches[0].outline(1)
     return outline.end_timestamp if outline and outline.first_index == outline.last_index == 2 else None
 

@@ -1,14 +1,14 @@
 """What the opening of a log or a tablet does in its repository. wal/repository_port.py leads here.
 
-N1  Only a repository that can be read and written, and lacks the name, lets a missing directory start empty.
-N2  A directory with `restore_if_missing` has the name, and a backup of its own, before its first write.
-N3  It takes the name only if it is the service already, or a complete copy or a restore of it. Any other is refused,
-    whether or not the record of its replacement has expired.
-N4  Any other copy or restore gets a name, and a backup that leads to it, before its first segment is archived. It has
-    the service's name if it has taken the service's place, or has that name itself. Otherwise it has its own, or
-    its path if another directory has or wants that name.
-N5  A successor has each name of its predecessor, and a backup under each that leads to it.
-N6  One process at a time does these steps for a directory. Each is done only if needed, so any opening completes them.
+- Only a repository that can be read and written, and lacks the name, lets a missing directory start empty.
+- A directory with `restore_if_missing` has the name, and a backup of its own, before its first write.
+- It takes the name only if it is the service already, or a complete copy or a restore of it. Any other is refused,
+  whether or not the record of its replacement has expired.
+- Any other copy or restore gets a name, and a backup that leads to it, before its first segment is archived. It has the
+  service's name if it has taken the service's place, or has that name itself. Otherwise it has its own, or its path if
+  another directory has or wants that name.
+- A successor has each name of its predecessor, and a backup under each that leads to it.
+- One process at a time does these steps for a directory. Each is done only if needed, so any opening completes them.
 """
 import contextlib
 import fcntl
@@ -59,7 +59,7 @@ _POLL_S: Final = 0.02
 
 def open_restored[Store: Closable](open_store: Callable[[], Store], roots: ServerRoots, location: str,
                                    key: bytes | None, timeout_s: float | None) -> Store:
-    """Restore a directory if it is missing, open it, and make it the service (N1 to N3). Raises as restore()."""
+    """Restore a directory if it is missing, open it, and make it the service. Raises as restore()."""
     root, deadline, since = roots.wal_root, time.monotonic() + (math.inf if timeout_s is None else timeout_s), 0
 
     def pause() -> None:
@@ -95,7 +95,7 @@ def open_restored[Store: Closable](open_store: Callable[[], Store], roots: Serve
 
 
 def introduce(log_directory: str, location: str, since: int, note_progress: Callable[[], None]) -> bool:
-    """N4 and N5, for a directory that was opened at the hybrid time `since`. A failure is only a warning.
+    """Give a copy, restore or successor its names. It was opened at the hybrid time `since`. A failure only warns.
 
     Returns whether this opening has seen to a backup that leads to the directory's next segments.
     """
@@ -199,7 +199,7 @@ def _service_at(catalog: Catalog, root: Path) -> Service | None:
     found = [service for service in catalog.services if service.home == home] \
         or [service for service in paths if path in paths[service]] \
         or [service for service in paths if root.name in map(os.path.basename, paths[service])]
-    # A directory that has ended before it archived anything has not reached all names yet (N5).
+    # A directory that has ended before it archived anything has not reached all names yet.
     ended = {one.directory_id for service in found for one in service.sources if one not in service.current}
     found = [service for service in found if not {one.directory_id for one in service.current} <= ended] or found
     if len({frozenset(one.directory_id for one in service.current) for service in found}) > 1:
@@ -236,7 +236,7 @@ def _restore(repository: Repository, root: Path, key: bytes | None) -> None:
 
 
 def _take_name(repository: Repository, root: Path, *, is_required: bool) -> bool:
-    """Make a directory that exists the service for good (N3). Returns False if the repository cannot be used."""
+    """Make a directory that exists the service for good. Returns False if the repository cannot be used."""
     if _is_missing(root):
         return True
     try:
@@ -258,7 +258,7 @@ def _take_name(repository: Repository, root: Path, *, is_required: bool) -> bool
 
 
 def _stands_for(service: Service, own: SourceDir) -> bool:
-    """N3. A restore of an earlier time counts too, if it was made after the service's last write."""
+    """Whether it is the service, its complete copy, or a restore of any time made after the service's last write."""
     if (known := service.source(own.directory_id)) is not None:
         return known in service.current
     if any(last.directory_id == own.directory_id for last in list(service.recorded.values())[-1:]):
@@ -296,7 +296,7 @@ def _only_warning(repository: Repository, root: Path, name: str | None = None) -
 
 @contextlib.contextmanager
 def _alone(root: Path, pause: Callable[[], None]) -> Iterator[None]:
-    """N6. The lock is on the parent, because the directory may be missing."""
+    """Keep other processes out of these steps. The lock is on the parent, because the directory may be missing."""
     parent = os.path.dirname(os.path.realpath(root))
     make_parents(parent, Permissions(os.geteuid(), os.getegid(), 0, 0), Disk())
     with contextlib.ExitStack() as stack:

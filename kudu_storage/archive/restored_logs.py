@@ -1,4 +1,4 @@
-"""Rebuilds each log of an unpacked backup, and the tables that were created after it (archive/restoring.Z1)."""
+"""Rebuilds each log of an unpacked backup, and the tables that were created after it."""
 import contextlib
 import itertools
 import shutil
@@ -315,7 +315,7 @@ class RestoredLogs:
             options.at, allow_short_log=allows_short,
             progress=lambda done, total, _: options.progress(RebuildProgress("replaying", done, total)))
         result = self._rebuilding.one(files, blocks, replace(self._rebuilding.options, continuation=continuation))
-        # An earlier backup stands in for a corrupt one only if it leads as far (archive/restoring.Z2).
+        # An earlier backup stands in for a corrupt one only if it leads as far.
         if options.passed_over and (end := options.passed_over.ends.get(tablet_id)) \
                 and (result.last_time or to_datetime(0)) < to_datetime(end.timestamp):
             raise MissingOperations(f"backup {options.passed_over.id} is corrupt, and the archive ends before its last "
@@ -331,7 +331,7 @@ class RestoredLogs:
         return result
 
     def _was_quiet(self, tablet_id: str, continuation: Continuation | None) -> bool:
-        """Return whether the log is known to have no further operation before the time (archive/restoring.Z3)."""
+        """Return whether the log is known to have no further operation before the time."""
         at, own = self._options.at, self._record.ends.get(tablet_id) if self._record else None
         if at is None or (continuation is not None and continuation.problem is not None):
             return False

@@ -1,9 +1,9 @@
 """Restores a directory from a repository: picks the backup, unpacks it, and rebuilds it with the archived segments.
 
-Z1  The output has all tables of the backup and those that were created after it, except deleted ones, or none.
-Z2  A backup that is corrupt gives way to an earlier one, but only if the archive then leads at least as far.
-Z3  A log that ends before the requested time is accepted if a later backup, a later footer or the log itself shows that
-    it was quiet.
+- The output has all tables of the backup and those that were created after it, except deleted ones, or none.
+- A backup that is corrupt gives way to an earlier one, but only if the archive then leads at least as far.
+- A log that ends before the requested time is accepted if a later backup, a later footer or the log itself shows that
+  it was quiet.
 """
 import contextlib
 import glob
@@ -266,7 +266,7 @@ def restore_source(catalog: Catalog, service: Service, source: SourceDir, out: P
                 used = record
                 break
         if used is not None and used is not records[0] and not options.allow_short_log:
-            # The archive must lead at least as far as the corrupt backup did (Z2).
+            # The archive must lead at least as far as the corrupt backup did.
             options = replace(options, passed_over=records[0])
         logs = RestoredLogs(catalog, source, used, rebuilding, options)
         try:
@@ -277,7 +277,7 @@ def restore_source(catalog: Catalog, service: Service, source: SourceDir, out: P
             if options.replaces and source.logs:
                 _record_archive(catalog.repository, output.root, results)
         except BaseException as error:
-            rebuilding.undo()       # The output has all tables or none (Z1).
+            rebuilding.undo()       # The output has all tables or none.
             if isinstance(error, CorruptionError) and (error.path or "").startswith(str(output.scratch)):
                 error.path = os.path.relpath(str(error.path), output.scratch)       # It begins with the backup's id.
             raise

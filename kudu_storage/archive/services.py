@@ -1,13 +1,13 @@
 """Says which of the directories that have used a name is the service, and which one was at an earlier time.
 
-S1  Only a succession ends a directory. An opening, a restore or `choose` records it, and whom it follows since when.
-S2  A directory that backs up or archives again after its end counts again. After a final succession, it must
-    outlast its successor by ten minutes for that, as when a deploy has failed.
-S3  Several directories that count are a fork. Nothing is then restored without a choice, and each keeps its backups.
-S4  Clones of a volume are one directory, whose logs fork. Nothing is then restored or expired without a choice.
-S5  A copy or a restore at the path of the service succeeds it. A directory that was created empty there does not, since
-    the service may only have started without its disk. The next backup or expiry records what this rule has found,
-    which converts a repository of release 0.6.0.
+- Only a succession ends a directory. An opening, a restore or `choose` records it, and whom it follows since when.
+- A directory that backs up or archives again after its end counts again. After a final succession, it must outlast its
+  successor by ten minutes for that, as when a deploy has failed.
+- Several directories that count are a fork. Nothing is then restored without a choice, and each keeps its backups.
+- Clones of a volume are one directory, whose logs fork. Nothing is then restored or expired without a choice.
+- A copy or a restore at the path of the service succeeds it. A directory that was created empty there does not, since
+  the service may only have started without its disk. The next backup or expiry records what this rule has found, which
+  converts a repository of release 0.6.0.
 """
 import os
 from collections.abc import Iterator
@@ -59,7 +59,7 @@ class Service:
         return [record for record in self.records if has_option or not record.is_automatic] or self.records
 
     def has_expired(self, *records: Record) -> bool:
-        """Return whether one of these backups was deleted after the catalog was read (claims.C1). Raises OSError."""
+        """Return whether one of these backups was deleted after the catalog was read (claims.py). Raises OSError."""
         return not all(is_there(self.home / RECORDS / record.id) for record in records)
 
     def source(self, directory_id: str) -> SourceDir | None:
@@ -92,7 +92,7 @@ class Service:
 
     @cached_property
     def current(self) -> list[SourceDir]:
-        """The sources that count (S1, S2)."""
+        """The sources that count."""
         left = [source for source in self.sources if (ending := self._endings.get(source.directory_id)) is None
                 or (not ending.is_final and self.has_gone_on(source))]
         return [source for source in self.sources if source in left or (self.has_gone_on(source) and all(
@@ -150,7 +150,7 @@ class Service:
         return found, since
 
     def pick(self, at: int | None, branch: str | None) -> SourceDir:
-        """Return the source to restore. Raises NotFound, MissingOperations, or InvalidArgument at a fork (S3)."""
+        """Return the source to restore. Raises NotFound, MissingOperations, or InvalidArgument at a fork."""
         if branch is not None:
             if (named := self.branch(branch)) is None:
                 raise NotFound(f"{self.name!r} has no branch {branch!r}",
@@ -181,7 +181,7 @@ class Service:
 
     # -- recording -----------------------------------------------------------------------------------------------------
     def record(self, *successions: Succession) -> None:
-        """Store these, after all that are only implied so far (S5). Raises OSError."""
+        """Store these, after all that are only implied so far. Raises OSError."""
         for one in (*self._implied, *successions):
             one.write(self.repository, self.home, access.now())
 
@@ -191,14 +191,14 @@ class Service:
 
     @cached_property
     def _implied(self) -> list[Succession]:
-        """The successions by S5 of the sources that no recorded one names."""
+        """The successions that no record names: those of a copy or a restore at the service's path."""
         named = {name for one in self.recorded.values() for name in (one.directory_id, *one.ended)}
         return [self.succession(source.directory_id, replaced, *self.beginning_of(source))
                 for source in sorted(self.sources, key=lambda source: source.first_used)
                 if source.directory_id not in named and (replaced := self._replaced_by(source))]
 
     def _replaced_by(self, newer: SourceDir) -> list[SourceDir]:
-        """S5. The newer one may have been renamed since. A stray directory is one that has only archived."""
+        """Return the sources at whose path it lies or lay. A stray directory is one that has only archived."""
         paths, originals = {newer.path, *(record.path for record in newer.records)} - {""}, self._originals_of(newer)
         return [older for older in self.sources if older is not newer and older.path in paths and newer.follows(older)
                 and (newer.restored_from or older in originals or set(self._originals_of(older)) & set(originals)

@@ -162,7 +162,7 @@ def _was_left_for(older: Branch, newer: Branch) -> bool:
     """Return whether a directory went on in another branch, although the segments that show it cannot be read."""
     if set(older.truncations) < set(newer.truncations) and older.outline(older.last) is None:
         return True
-    owner = newer.timeline.owner        # `expire` shortens a timeline only without a fork (archive/services.S4).
+    owner = newer.timeline.owner        # `expire` shortens a timeline only without a fork.
     return owner is not None and older.end_timestamp <= owner.since and is_there(newer.timeline.location / EXPIRED)
 
 

@@ -1,8 +1,8 @@
 """Writes backups of tables: a snapshot, or the changes since the newest backup.
 
- B1  Of several tables, no backup appears before all are written. They then appear one after the other.
- B2  Memory holds a few row groups, however large the table is.
- B3  The tablets' applied points are checked before the tablets are read (past.P1), and again afterwards.
+- Of several tables, no backup appears before all are written. They then appear one after the other.
+- Memory holds a few row groups, however large the table is.
+- The tablets' applied points are checked before the tablets are read (past.py), and again afterwards.
 """
 import asyncio
 import datetime
@@ -133,7 +133,7 @@ def write_backups(tables: Iterable[Table], directory: str | os.PathLike[str], ke
                                    refuses_encrypted=refuses_encrypted))
         for writer in writers:
             client.run(writer.write())
-        return [writer.publish() for writer in writers]     # None appears before all are written (B1).
+        return [writer.publish() for writer in writers]     # None appears before all are written.
 
 
 def _past_of(root: Location, table: Table, keys: Keys, *, full: bool, refuses_encrypted: bool) -> Past:
@@ -174,7 +174,7 @@ class _Writer:
         self._closings: dict[str, asyncio.Future[None]] = {}        # of the parts that were given up
 
     async def write(self) -> None:
-        """Write the parts. If a range expires meanwhile, go on with the other tablets (backup/snapshots.B3)."""
+        """Write the parts. If a range expires meanwhile, go on with the other tablets."""
         while True:
             try:
                 await self._write_remaining()
@@ -227,7 +227,7 @@ class _Writer:
         await check_points(self.snapshot, self._applied, "this backup", "the backup again")
 
     async def _continued_points(self) -> dict[str, AppliedPoint]:
-        """Return the tablets' points, after checking that their changes can continue the chain (B3)."""
+        """Return the tablets' points, after checking that their changes can continue the chain."""
         checked, replaced = await continuation(self.snapshot, self.chain)
         for tablet_id in replaced:
             _log.warning("tablet %s of table %r was replaced by an empty one, so this backup lacks its rows; restore "

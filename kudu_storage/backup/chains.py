@@ -1,14 +1,14 @@
 """Finds the backups in a directory, and the chain of them that a restore applies: a full one, then incremental ones.
 
- C1  A chain ends with the newest backup that was asked for. If that one cannot be restored, that is an error; an older
-     state is never restored in its place.
- C2  Only the backups of that chain are read, so a corrupt one outside of it does no harm. Nor does the unreadable
-     directory of another table.
- C3  A directory with the job's files but no metadata is an unfinished backup of Kudu's job, and a restore passes over
-     it with a warning. Ours are marked while they are unfinished (uploading.U2), or not seen at all (staging.S1), so
-     any other that lacks a file is corrupt.
- C4  Files that cannot be parts, such as a list of checksums, are ignored.
- C5  In an object store, a directory without files is no backup. A bucket with versioning lists deleted ones that way.
+- A chain ends with the newest backup that was asked for. If that one cannot be restored, that is an error; an older
+  state is never restored in its place.
+- Only the backups of that chain are read, so a corrupt one outside of it does no harm. Nor does the unreadable
+  directory of another table.
+- A directory with the job's files but no metadata is an unfinished backup of Kudu's job, and a restore passes over it
+  with a warning. Ours are marked while they are unfinished (uploading.py), or not seen at all (staging.py), so any
+  other that lacks a file is corrupt.
+- Files that cannot be parts, such as a list of checksums, are ignored.
+- In an object store, a directory without files is no backup. A bucket with versioning lists deleted ones that way.
 """
 import functools
 import logging
@@ -136,7 +136,7 @@ def _kind_of(path: Location) -> Kind | None:
     if layout.METADATA not in names and any(name.startswith(layout.MARKER_PREFIX) for name in names):
         return Kind.MARKED
     if not names and isinstance(path, RemotePath):      # a deletion removes the marker before the directory
-        return Kind.MARKED if path.has_directories else None        # A versioned bucket lists deleted directories (C5).
+        return Kind.MARKED if path.has_directories else None        # A versioned bucket lists deleted directories.
     if any(name == layout.METADATA or _is_ours(name) for name in names):
         return Kind.WRITTEN
     is_jobs = any(name.startswith("part-") or name in ("_temporary", "_SUCCESS") for name in names)
@@ -185,7 +185,7 @@ def backups_of(root: Location, table_name: str | None, at_ms: int | None, keys: 
 
 
 def _readable_directories(root: Location, table_name: str | None) -> dict[Location, Kind]:
-    """Like directories_in(), but leave out the unreadable tables that never had this name (C2)."""
+    """Like directories_in(), but leave out the unreadable tables that never had this name."""
     found: dict[Location, Kind] = {}
     for directories in table_directories(root).values():
         try:
@@ -203,13 +203,13 @@ def _may_have_name(directory: Location, name: str) -> bool:
 
 
 def _require_no_gap(newest: Location, at_ms: int, written: Iterable[Location], keys: Keys) -> None:
-    """Raise CorruptionError if the table's next backup shows that the one which was asked for is missing (C1)."""
+    """Raise CorruptionError if the table's next backup shows that the one which was asked for is missing."""
     later = _by_table(path for path in written if int(path.name) > at_ms).get(table_id_of(newest))
     if not later:
         return
     try:
         from_ms = open_backup(later[min(later)], keys).metadata.from_ms
-    except (CorruptionError, DiskError, MissingKey):        # A corrupt backup outside the chain does no harm (C2).
+    except (CorruptionError, DiskError, MissingKey):        # A corrupt backup outside the chain does no harm.
         return
     if int(newest.name) < from_ms <= at_ms:
         raise CorruptionError(f"the backup {from_ms} ({layout.time_text(from_ms)}) is missing or unfinished",
@@ -250,7 +250,7 @@ def _has_name(path: Location, name: str, keys: Keys) -> bool:
 
 
 def table_name_of(path: Location, wanted: str | None, keys: Keys) -> str:
-    """Return the name of a backup's table. If that is unreadable, raise only if it may be the wanted one (C1, C2)."""
+    """Return the name of a backup's table. If that is unreadable, raise only if it may be the wanted one."""
     encoded = _encoded_name(path)
     try:
         return layout.decoded_name(encoded) or open_backup(path, keys).metadata.definition.table.name
@@ -331,7 +331,7 @@ def _is_ours(name: str) -> bool:
 
 
 def _parts_among(names: set[str]) -> list[str]:
-    """Return the names that may be parts. One like PART.sha256 beside its part is not (C4)."""
+    """Return the names that may be parts. One like PART.sha256 beside its part is not."""
     return sorted(name for name in names if not name.startswith((".", "_")) and (
         name.endswith(".parquet") or (name.startswith("part-") and name.rpartition(".")[0] not in names)))
 

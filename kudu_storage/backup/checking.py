@@ -38,7 +38,7 @@ class Check:
         newest = past.chain[-1]
         for path, kind in directories_in(self.root, table.id).items():
             if kind is Kind.EMPTY and int(path.name) > newest.metadata.to_ms:
-                open_backup(path)       # which fails, as a restore would (chains.C1)
+                open_backup(path)       # which fails, as a restore would
         [snapshot] = client.run(take_snapshots(client.cluster, [table.info], self.timeout_s))
         chain, time = client.run(past.chain_before(snapshot)), layout.time_text(newest.metadata.to_ms)
         for tablet_id in client.run(continuation(snapshot, chain)).replaced:

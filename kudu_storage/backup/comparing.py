@@ -1,8 +1,8 @@
 """Compares the columns, ranges and rows of two tables: `table compare`.
 
- P1  Between two rounds, a standby has exactly the rows of its stored checkpoint (following.F1, changes/rounds.N2). So
-     the standby and its state are read at one snapshot, and the source at that state's checkpoint. Both may be in use.
- P2  Rows are compared by their number and their hash, which do not depend on the hash partitioning.
+- Between two rounds, a standby has exactly the rows of its stored checkpoint (following.py, changes/rounds.py). So the
+  standby and its state are read at one snapshot, and the source at that state's checkpoint. Both may be in use.
+- Rows are compared by their number and their hash, which do not depend on the hash partitioning.
 """
 import datetime
 import time
@@ -112,7 +112,7 @@ def compare_tables(source: Table, target: Table, timeout_s: float, count: RowCou
 
 
 def _at_checkpoint(source: Table, target: Table, timeout_s: float) -> tuple[_Side, _Side] | None:
-    """Wait for a moment between two rounds of the copy (P1). Returns None if the target does not follow the source."""
+    """Wait for a moment between two rounds of the copy. Returns None if the target does not follow the source."""
     try:
         if not target.client.table_exists(STATE_TABLE):
             return None

@@ -1,8 +1,8 @@
 """Encrypts the files of a backup as a server encrypts its own (docs/formats/encryption.md).
 
- K1  Each backup has a key of its own, in the role of a server key. The provider wraps it, and the manifest holds it.
- K2  The manifest has a checksum that needs no key, and an HMAC that does. So a corrupt one is told from a wrong key,
-     which a KMS does not report.
+- Each backup has a key of its own, in the role of a server key. The provider wraps it, and the manifest holds it.
+- The manifest has a checksum that needs no key, and an HMAC that does. So a corrupt one is told from a wrong key, which
+  a KMS does not report.
 """
 import base64
 import hmac
@@ -45,7 +45,7 @@ class BackupKey:
         return _Decrypted(file, ServerKey(self.secret).cipher_of(file.read(HEADER_BYTES), path))
 
     def seal(self, manifest: bytes) -> bytes:
-        """Return the file that holds a manifest and this key (K1)."""
+        """Return the file that holds a manifest and this key."""
         stored = self.encrypt(manifest)
         fields = {"key": self.wrapped.material.hex(), "key_iv": self.wrapped.iv.hex(),
                   "key_version": self.wrapped.version, "contents": base64.b64encode(stored).decode(),
@@ -87,7 +87,7 @@ class Keys:
         if not is_intact:
             raise BadChecksum("the manifest does not match its checksum")
         key = self._unwrapped.get(wrapped) or self._unwrap(wrapped)
-        if key.signature(stored) != signature:      # The checksum has matched, so the key is wrong (K2).
+        if key.signature(stored) != signature:      # The checksum has matched, so the key is wrong.
             raise _wrong_key(wrapped)
         self._unwrapped[wrapped] = key
         return key.decrypt(stored), key

@@ -1,11 +1,11 @@
 """Deletes a table's old backups.
 
- X1  The newest backup is always kept, and so is each backup that a kept one continues.
- X2  Nothing is deleted unless all kept backups can be restored. The old ones may be the last that can.
- X3  Newer backups are deleted first, so an interruption leaves no broken chain.
- X4  Nothing is deleted while a newer backup is unfinished, or if one has appeared since the choice. Remote stores and
-     Kudu's job take no lock, so such a backup may continue a chain that would go.
- X5  Nothing is deleted if a backup is there twice. The table's directory was copied, perhaps to preserve it.
+- The newest backup is always kept, and so is each backup that a kept one continues.
+- Nothing is deleted unless all kept backups can be restored. The old ones may be the last that can.
+- Newer backups are deleted first, so an interruption leaves no broken chain.
+- Nothing is deleted while a newer backup is unfinished, or if one has appeared since the choice. Remote stores and
+  Kudu's job take no lock, so such a backup may continue a chain that would go.
+- Nothing is deleted if a backup is there twice. The table's directory was copied, perhaps to preserve it.
 """
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
@@ -29,7 +29,7 @@ class Retention:
     since_ms: int | None = None
 
     def kept(self, links: Mapping[int, int | None]) -> set[int]:
-        """Return the times of the backups to keep (X1).
+        """Return the times of the backups to keep.
 
         `links` maps the time of each backup to that of the one which it continues: 0 for none, and None if unknown.
         """
@@ -53,7 +53,7 @@ def expired_backups(root: Location, table_id: str, retention: Retention, keys: K
     kept = retention.kept({one.to_ms: None if one.backup is None else one.backup.metadata.from_ms for one in finished})
     expired = [entry for entry in reversed(finished) if entry.to_ms not in kept]
     try:
-        # The old backups may be the last that can be restored (X2).
+        # The old backups may be the last that can be restored.
         for entry in (entry for entry in finished if entry.to_ms in kept):
             if entry.state is State.NEEDS_KEY:
                 raise MissingKey(entry.problem, intact=_UNCHANGED)
@@ -66,11 +66,11 @@ def expired_backups(root: Location, table_id: str, retention: Retention, keys: K
         raise
     if not expired:
         return []
-    for one, other in pairwise(finished):       # A directory may have been copied to preserve it (X5).
+    for one, other in pairwise(finished):       # A directory may have been copied to preserve it.
         if one.to_ms == other.to_ms:
             raise CorruptionError(f"the same backup is also in {other.path.parent}", path=str(one.path),
                                   intact=_UNCHANGED, advice=f"again after moving the copy or link out of {root}")
-    # A backup that takes no lock may continue a chain that would go (X4).
+    # A backup that takes no lock may continue a chain that would go.
     if entries[-1].state is State.UNFINISHED or directories_in(root, table_id) != listed:
         raise DirectoryLocked("a backup of this table is being written, or the last one was interrupted",
                               path=str(entries[-1].path.parent), intact=_UNCHANGED,
@@ -80,7 +80,7 @@ def expired_backups(root: Location, table_id: str, retention: Retention, keys: K
 
 def expire_backups(root: Location, table_id: str, retention: Retention, keys: Keys, *,
                    reads_rows: bool) -> Iterator[Entry]:
-    """Delete the expired backups (X3), and yield each when it is gone. Raises as expired_backups() does."""
+    """Delete the expired backups, and yield each when it is gone. Raises as expired_backups() does."""
     with staging_in(root, table_id, "delete") as staging:
         for entry in expired_backups(root, table_id, retention, keys, reads_rows=reads_rows):
             staging.remove(entry.path)

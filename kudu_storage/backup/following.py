@@ -1,20 +1,20 @@
 """Keeps a table in step with another one, by applying that table's change stream: `table copy --follow`.
 
- F1  Each checkpoint is stored after the events before it are applied, and before any later one is. Applying events
-     again does no harm, so a run may end at any moment.
- F2  The columns that an alteration leads to are stored before it is sent, so the next run can tell if it was applied.
- F3  A table is taken as a target only if it is empty, or an earlier run has copied the same source into it.
- F4  Once it has begun, a run outlasts any failure that may pass, by resuming from the stored checkpoint.
- F5  A run takes over only when it begins, so one that was superseded during an outage does not come back.
- F6  A run ends if the source has lost rows other than by a delete or a dropped range, before it changes the target,
-     which may have their only copy.
- F7  The target's applied points are checked and renewed after its writes, and stored with each checkpoint. The writes
-     are repeated if a term has begun meanwhile, because the new points would hide that the new leader lacks them.
- F8  A backup can take the place of the first snapshot. Its rows get the source's current columns, as they would from a
-     scan at the backup's time, and the stream continues from that time.
- F9  The target's properties are checked before and after each round. A version column or an active range policy means
-     that it has taken over, and ends the run. A paused policy keeps ranges at least as long as the source's. It has
-     no `keep` while that would drop ranges which the source holds without an active policy.
+- Each checkpoint is stored after the events before it are applied, and before any later one is. Applying events again
+  does no harm, so a run may end at any moment.
+- The columns that an alteration leads to are stored before it is sent, so the next run can tell if it was applied.
+- A table is taken as a target only if it is empty, or an earlier run has copied the same source into it.
+- Once it has begun, a run outlasts any failure that may pass, by resuming from the stored checkpoint.
+- A run takes over only when it begins, so one that was superseded during an outage does not come back.
+- A run ends if the source has lost rows other than by a delete or a dropped range, before it changes the target, which
+  may have their only copy.
+- The target's applied points are checked and renewed after its writes, and stored with each checkpoint. The writes are
+  repeated if a term has begun meanwhile, because the new points would hide that the new leader lacks them.
+- A backup can take the place of the first snapshot. Its rows get the source's current columns, as they would from a
+  scan at the backup's time, and the stream continues from that time.
+- The target's properties are checked before and after each round. A version column or an active range policy means that
+  it has taken over, and ends the run. A paused policy keeps ranges at least as long as the source's. It has no `keep`
+  while that would drop ranges which the source holds without an active policy.
 """
 import datetime
 import logging
@@ -71,7 +71,7 @@ _RETRY_S: Final = 1.0
 _log = logging.getLogger(__name__)
 # The pause after each round of changes, which bounds the rate of checkpoints that the target's cluster must store.
 _ROUND_PAUSE_S: Final = 0.1
-# Written rows are kept until the next check of the target (F7), which is due at this size.
+# Written rows are kept until the next check of the target, which is due at this size.
 _UNCHECKED_BYTES_MAX: Final = 16 * MIB
 
 
@@ -132,7 +132,7 @@ class Follower:
         table = self._open_target()
         row = StateRow(table, self.timeout_s, self._generation)
         if self._generation:
-            row.require_own()   # A run that was superseded must not come back (F5).
+            row.require_own()   # A run that was superseded must not come back.
         state = row.stored()
         source = self._open_source(state)
         state = state or self._first_state(source, table, row)
@@ -149,7 +149,7 @@ class Follower:
             target.load(chain)
         since = target.state.checkpoint
         self.copied_until = None if since is None else since.time
-        # The target may have the only copy of a lost tablet's rows (F6).
+        # The target may have the only copy of a lost tablet's rows.
         with refusing_replaced_tablets(source.changes(since, timeout=self.timeout_s)) as events:
             for event in events:
                 target.apply(event)
@@ -162,7 +162,7 @@ class Follower:
                     return
 
     def _verified_chain(self, source: Table) -> list[StoredBackup]:
-        """Return the backups to begin with, if the run was given any (F8)."""
+        """Return the backups to begin with, if the run was given any."""
         if self._backups is None:
             return []
         import_pyarrow()
@@ -207,7 +207,7 @@ class Follower:
         return found
 
     def _first_state(self, source: Table, target: Table, row: StateRow) -> CopyState:
-        """Check a table that has not been a target before (F3)."""
+        """Check a table that has not been a target before."""
         if source.id == target.id:
             raise statuses.cluster_error(statuses.ALREADY_PRESENT, "Destination table is the same as the source table.",
                                          advice="--dst_table")
@@ -309,7 +309,7 @@ class _Target:
                 self._add_range(event)
 
     def load(self, chain: Sequence[StoredBackup]) -> None:
-        """Apply a chain of backups as the first snapshot (F8)."""
+        """Apply a chain of backups as the first snapshot."""
         source, stored = self._source.info, chain[-1].metadata.definition
         replay = Replay(chain, source.schema)
         self.apply(SchemaChanged(source.schema, None, source.name))
@@ -323,7 +323,7 @@ class _Target:
         self.apply(checkpoint_after(chain[-1], source.schema))
 
     def _check_properties(self) -> None:
-        """End the run if the target has taken over, and keep its paused policy from dropping ranges too early (F9)."""
+        """End the run if the target has taken over, and keep its paused policy from dropping ranges too early."""
         target = _reopened(self._table, self._timeout_s)
         _require_no_active_policy(target)
         _require_no_version_column(target)
@@ -358,7 +358,7 @@ class _Target:
         self._write_stream(_Blocks(schema, blocks), sum(block.cell_bytes for block in blocks), kind)
 
     def _write_stream(self, stream: object, size_bytes: int, kind: str) -> None:
-        """Write an Arrow stream that can be read again (F7)."""
+        """Write an Arrow stream that can be read again."""
         self._send(stream, kind, self._count)
         self._unchecked.append((stream, kind))
         self._unchecked_bytes += size_bytes
@@ -370,7 +370,7 @@ class _Target:
 
     # -- losses --------------------------------------------------------------------------------------------------------
     def _check_writes(self) -> None:
-        """Check the target's applied points, and renew them so that they cover all writes so far (F7)."""
+        """Check the target's applied points, and renew them so that they cover all writes so far."""
         while True:
             self._tablets, has_new_term = self._client.run(self._check.tablets(self._tablets))
             if not (has_new_term and self._unchecked):
@@ -403,7 +403,7 @@ class _Target:
     def _alter_columns(self, source: Schema) -> None:
         steps, altered = column_steps(self.state.columns, source)
         if steps:
-            # The next run can then tell whether it was applied (F2).
+            # The next run can then tell whether it was applied.
             self._store(replace(self.state, altered_columns=altered))
             self._alter(steps)
             self._store(self._with_current_columns(self.state))

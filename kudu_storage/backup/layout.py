@@ -3,7 +3,7 @@
     ROOT/TABLE_ID-TABLE_NAME/TO_MS/.kudu-metadata.json      the table's definition, and the times of the backup
                                    .kudu-storage.json       the manifest, which Kudu's job does not write
                                    part-*.parquet           the rows
-                                   .unfinished-*            in a remote store, a marker (uploading.U2)
+                                   .unfinished-*            in a remote store, a marker
 
 Spark takes every file whose name begins with neither a dot nor an underscore for a part.
 """

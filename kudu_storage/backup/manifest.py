@@ -2,7 +2,7 @@
 
 It is a JSON object, which holds the manifest proper and the CRC-32C of its canonical form. Kudu's job neither writes
 nor reads it. The applied points and the files' SHA-256 digests have keys and checksums of their own, because earlier
-releases reject a manifest with more fields. An encrypted backup seals the object (backup/encryption.K1).
+releases reject a manifest with more fields. An encrypted backup seals the object (backup/encryption.py).
 """
 import hashlib
 import json

@@ -1,8 +1,8 @@
 """Decides whether a table's next backup can continue its earlier ones. `table backup` and `backups check` both ask.
 
- P1  A diff scan does not show lost operations. So the tablets are compared with the previous backup's applied points
-     before they are read.
- P2  All backups of a chain are encrypted under one cluster key, or none is.
+- A diff scan does not show lost operations. So the tablets are compared with the previous backup's applied points
+  before they are read.
+- All backups of a chain are encrypted under one cluster key, or none is.
 """
 import logging
 from collections.abc import Mapping, Sequence
@@ -64,7 +64,7 @@ def _chain(earlier: Backups, keys: Keys) -> list[StoredBackup]:
     except MissingKey as error:
         error.advice = f"{error.advice}; or {TRY_FULL}"
         raise
-    if keys.are_given and chain[-1].key is None:        # All backups of a chain are encrypted, or none is (P2).
+    if keys.are_given and chain[-1].key is None:        # All backups of a chain are encrypted, or none is.
         raise InvalidArgument("a key was given, but the table's newest backup is not encrypted",
                               path=str(chain[-1].path), advice=TRY_FULL)
     return chain
@@ -99,7 +99,7 @@ class Continuation(NamedTuple):
 
 
 async def continuation(snapshot: Snapshot, chain: Sequence[StoredBackup]) -> Continuation:
-    """Check that the tablets' changes can continue a chain, which may be empty (P1). Raises HistoryDiverged."""
+    """Check that the tablets' changes can continue a chain, which may be empty. Raises HistoryDiverged."""
     if not chain:
         return Continuation(await check_points(snapshot, {}, "", ""), ())
     previous, manifest = chain[-1].metadata, chain[-1].manifest

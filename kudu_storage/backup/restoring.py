@@ -1,8 +1,8 @@
 """Restores a table from a chain of backups.
 
- E1  The rows are written to a table under a temporary name, which gets its own name only when it is complete.
-     Masters recognize that name, so that it gives no user more privileges than the final one (privileges/policy.P5).
- E2  A restore that fails drops that table, unless it has all rows. The next restore to that name drops what is left.
+- The rows are written to a table under a temporary name, which gets its own name only when it is complete. Masters
+  recognize that name, so that it gives no user more privileges than the final one (privileges/policy.py).
+- A restore that fails drops that table, unless it has all rows. The next restore to that name drops what is left.
 """
 import datetime
 import logging
@@ -168,7 +168,7 @@ def _name_taken(client: Client, name: str, timeout_s: float) -> ClusterError:
 
 
 def _completion(stored: TableInfo, name: str, *, restore_owner: bool) -> pb.AlterTableRequestPB:
-    """Return the one alteration that makes the temporary table the restored one (E1)."""
+    """Return the one alteration that makes the temporary table the restored one."""
     request = pb.AlterTableRequestPB(new_table_name=name)
     if restore_owner and stored.owner:
         request.new_table_owner = stored.owner

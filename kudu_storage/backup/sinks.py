@@ -76,7 +76,8 @@ class EncryptingSink(_PythonSink):
 
     def write(self, data: bytes) -> None:
         stored = self._header + self._cipher.apply(data, self._offset)
-        self._header, self._offset = b"", self._offset + len(data)      # also if it fails (files/encryption.E1)
+        # also if it fails: no offset may get two contents under one key
+        self._header, self._offset = b"", self._offset + len(data)
         self._sink.write(stored)
 
     def flush(self) -> None:

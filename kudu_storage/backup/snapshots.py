@@ -1,11 +1,11 @@
 """Chooses the time of a backup, and checks afterwards that the table still fits what was read.
 
- B1  A table has the same columns and tablets before and after the time is chosen. Kudu gives DDL no timestamp, so only
-     then are they known to be those of the snapshot.
- B2  Servers match a scan's columns by name. A backup is discarded if a name may have meant another column meanwhile.
-     The schemas before and after show that for one alteration, but a second one may have undone the first.
- B3  A range that the table's range policy drops meanwhile leaves the snapshot. A new attempt would lack it too, and one
-     that takes longer than the policy's period would never succeed. Any other drop discards the backup.
+- A table has the same columns and tablets before and after the time is chosen. Kudu gives DDL no timestamp, so only
+  then are they known to be those of the snapshot.
+- Servers match a scan's columns by name. A backup is discarded if a name may have meant another column meanwhile. The
+  schemas before and after show that for one alteration, but a second one may have undone the first.
+- A range that the table's range policy drops meanwhile leaves the snapshot. A new attempt would lack it too, and one
+  that takes longer than the policy's period would never succeed. Any other drop discards the backup.
 """
 import asyncio
 import logging
@@ -56,9 +56,9 @@ class Snapshot:
                 or await ChangeWatch(self.cluster, self.table).is_ours(self.tablets, self.timeout_s))
 
     async def confirmed(self, work: str) -> Snapshot:
-        """Return this snapshot, or one without the ranges that have expired since (B3).
+        """Return this snapshot, or one without the ranges that have expired since.
 
-        Raises KuduAborted, which names the `work`, if a column or another tablet may have been renamed or dropped (B2).
+        Raises KuduAborted, which names the `work`, if a column or another tablet may have been renamed or dropped.
         """
         await self.cluster.catalog.until_altered(self.table.id, Deadline(self.timeout_s))
         now = await definition_of(self.cluster, self.table, self.timeout_s)
@@ -91,7 +91,7 @@ class Snapshot:
 
 
 async def take_snapshots(cluster: Cluster, tables: Sequence[TableInfo], timeout_s: float) -> list[Snapshot]:
-    """Choose one time after all acknowledged writes, and describe the tables as they are then (B1)."""
+    """Choose one time after all acknowledged writes, and describe the tables as they are then."""
     deadline = Deadline(timeout_s)
     while True:
         versions, maps = [], []

@@ -1,9 +1,9 @@
 """Where a backup is written before it is complete. These rules are for a mounted directory; see also uploading.py.
 
- S1  A backup gets its name by one rename, after all its files are durable. Until then it lies one level deeper than
-     any reader looks, Kudu's job included.
- S2  One process at a time changes a table's backups in a directory. It removes what a killed one has left.
- S3  A backup is deleted by the reverse rename, so no reader sees a part of it.
+- A backup gets its name by one rename, after all its files are durable. Until then it lies one level deeper than any
+  reader looks, Kudu's job included.
+- One process at a time changes a table's backups in a directory. It removes what a killed one has left.
+- A backup is deleted by the reverse rename, so no reader sees a part of it.
 """
 import errno
 import fcntl
@@ -54,7 +54,7 @@ class LocalStaging:
         return self._published
 
     def remove(self, backup: Location) -> None:
-        """Delete a backup (S3)."""
+        """Delete a backup."""
         directory = self._root / backup.parent.name
         self._parent.mkdir(exist_ok=True)
         (directory / backup.name).rename(self._path)

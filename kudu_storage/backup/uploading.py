@@ -1,12 +1,12 @@
 """Adds and removes backups in a remote store, which has no locks and cannot rename a directory.
 
- U1  A backup is written in its final place. It exists for all readers, Kudu's job included, once it has its metadata
-     file. That file appears last, by a rename, after the store has listed all others with their sizes.
- U2  From before its first file until then, the directory has a marker, which tells it from a backup that has lost its
-     metadata. So has one that is being deleted.
- U3  A writer goes on only if it has seen its marker alone in the directory, so two never share one.
- U4  Another process cannot tell whether a writer is alive. It removes a marked directory only after a day without a new
-     file. A writer that is slower than that fails at U1.
+- A backup is written in its final place. It exists for all readers, Kudu's job included, once it has its metadata file.
+  That file appears last, by a rename, after the store has listed all others with their sizes.
+- From before its first file until then, the directory has a marker, which tells it from a backup that has lost its
+  metadata. So has one that is being deleted.
+- A writer goes on only if it has seen its marker alone in the directory, so two never share one.
+- Another process cannot tell whether a writer is alive. It removes a marked directory only after a day without a new
+  file. A writer that is slower than that fails when it publishes its backup.
 """
 import time
 import uuid
@@ -33,7 +33,7 @@ class RemoteStaging:
         self._path: RemotePath | None = None        # of the unfinished backup
 
     def remove_abandoned(self) -> None:
-        """Remove what killed processes have left (U4)."""
+        """Remove what killed processes have left."""
         if not is_dir(self._root):
             return
         for path, kind in directories_in(self._root, self._table_id).items():
@@ -45,7 +45,7 @@ class RemoteStaging:
     def begin(self, table_name: str, to_ms: int) -> Location:
         path = self._root / layout.table_directory(self._table_id, table_name) / str(to_ms)
         (path / self._marker).write_bytes(b"")
-        if any(file.name != self._marker for file in path.iterdir()):    # Two writers must not share a directory (U3).
+        if any(file.name != self._marker for file in path.iterdir()):    # Two writers must not share a directory.
             (path / self._marker).unlink()
             raise DirectoryLocked("another backup of this table has begun in the same millisecond", path=str(path),
                                   advice="again when that one has ended")

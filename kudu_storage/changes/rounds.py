@@ -4,17 +4,17 @@ A round takes the consumer from its snapshot to a later one. The caller picks th
 table up, calls begin(), passes the rows of its scans to add_rows(), and calls finish(). After a failure it begins
 again.
 
- N1  Each checkpoint describes what the consumer holds when it is yielded.
- N2  Before a round's first event comes a checkpoint that also names the round's end and its new tablets. From then on
-     the round is repeated with that end, also after a restart. A diff scan up to a later time would omit a row that was
-     inserted and deleted in between, which the consumer may already have.
- N3  Kudu gives DDL no timestamp, so tablets and columns are compared by ID, and IDs are never reused. A tablet that the
-     consumer lacks is read in full. A tablet that is gone drops its range, whose other tablets are then read in full.
- N4  Applying a round again, or after a part of it, has the same result as applying it once.
- N5  A diff scan does not show that a tablet has lost operations. So before a round reads a tablet, the caller compares
-     it with its applied point and passes a new one, which is in each checkpoint from before the round's first event.
- N6  A catalog that was restored or rebuilt may lack tablets that were not dropped. So before a round, the caller
-     also asks why tablets are gone.
+- Each checkpoint describes what the consumer holds when it is yielded.
+- Before a round's first event comes a checkpoint that also names the round's end and its new tablets. From then on the
+  round is repeated with that end, also after a restart. A diff scan up to a later time would omit a row that was
+  inserted and deleted in between, which the consumer may already have.
+- Kudu gives DDL no timestamp, so tablets and columns are compared by ID, and IDs are never reused. A tablet that the
+  consumer lacks is read in full. A tablet that is gone drops its range, whose other tablets are then read in full.
+- Applying a round again, or after a part of it, has the same result as applying it once.
+- A diff scan does not show that a tablet has lost operations. So before a round reads a tablet, the caller compares it
+  with its applied point and passes a new one, which is in each checkpoint from before the round's first event.
+- A catalog that was restored or rebuilt may lack tablets that were not dropped. So before a round, the caller also asks
+  why tablets are gone.
 """
 from collections import deque
 from collections.abc import Mapping
@@ -65,7 +65,7 @@ class Rounds:
     Attributes:
         events: What the consumer has yet to take.
         position: The position of the last checkpoint, and the current round's end.
-        is_pinned: Whether the consumer may have events of the current round, which must then keep its end (N2).
+        is_pinned: Whether the consumer may have events of the current round, which must then keep its end.
         has_ended: Whether a stream that does not follow the table has caught up.
 
     Raises:
@@ -112,7 +112,7 @@ class Rounds:
                 if not self.is_pinned or one in position.tablets or one in position.new_tablets]
 
     def begin(self, until: int, layout: Layout, applied: Mapping[str, AppliedPoint] | None = None) -> Round:
-        """Begin a round, or begin it again, and queue its DDL events. `applied` has its tablets' new points (N5)."""
+        """Begin a round, or begin it again, and queue its DDL events. `applied` has its tablets' new points."""
         self.position = position = replace(self.position, applied=applied or {})
         if not self.is_pinned:
             new = {one: bounds for one, bounds in layout.tablets.items() if one not in position.tablets}
@@ -175,14 +175,14 @@ class Rounds:
                                advice="since=None to begin again with a snapshot")
 
     def lost(self, tablet_id: str) -> HistoryDiverged:
-        """Return the error for a tablet that is gone although it was not dropped (N6)."""
+        """Return the error for a tablet that is gone although it was not dropped."""
         return HistoryDiverged(f"the master has no record of tablet {tablet_id}, which the change stream has read, "
                                f"{WHY_DIVERGED}", intact="the consumer may hold the only copy of its rows",
                                advice="since=None to begin again with a snapshot")
 
     def _queue(self, event: Event) -> None:
         if not self.is_pinned and self.position.schema is not None:
-            self.events.append(checkpoint_of(self.position))        # A repeated round must have the same end (N2).
+            self.events.append(checkpoint_of(self.position))        # A repeated round must have the same end.
         self.is_pinned = True
         self.events.append(event)
 

@@ -1,12 +1,12 @@
 """Writes a data frame to a table: rows are encoded, routed and sent in pipelined batches. No Python runs per row.
 
- F1  At most IN_FLIGHT_MAX batches are in memory, however long the stream is.
- F2  An invalid value ends the stream. The rows before it are written, and the error says how many.
- F3  Rows reach each tablet in the order of the stream, so the last row with a key wins.
- F4  The synchronous client reads a frame in the calling thread, outside of its event loop. So the frame may come from a
-     scan of the same client, and may take any time to produce.
- F5  A blocking caller that is interrupted does not wait for responses. A cancelled task sends nothing more, and its
-     table's later writes wait for them. A batch that another thread is still encoding belongs to that thread alone.
+- At most IN_FLIGHT_MAX batches are in memory, however long the stream is.
+- An invalid value ends the stream. The rows before it are written, and the error says how many.
+- Rows reach each tablet in the order of the stream, so the last row with a key wins.
+- The synchronous client reads a frame in the calling thread, outside of its event loop. So the frame may come from a
+  scan of the same client, and may take any time to produce.
+- A blocking caller that is interrupted does not wait for responses. A cancelled task sends nothing more, and its
+  table's later writes wait for them. A batch that another thread is still encoding belongs to that thread alone.
 """
 import asyncio
 from collections.abc import Callable, Coroutine
@@ -156,7 +156,7 @@ async def write_stream(cluster: Cluster, table: TableInfo, data: Any, kind: str,
             if batch.count:
                 await stream.put(batch)
                 queue.note_progress()
-            if ends_turn:    # A stream may be endless, so later writes wait only for this batch (table/write_queue.F5).
+            if ends_turn:    # A stream may be endless, so later writes wait only for this batch.
                 await stream.finish()
                 ends_turn = False
         await stream.finish()
@@ -170,7 +170,7 @@ async def write_stream(cluster: Cluster, table: TableInfo, data: Any, kind: str,
 
 def write_frame(client: Connected, table: TableInfo, data: Any, kind: str, *, timeout_s: float,
                 error_limit: int, progress: Callable[[int], object] = lambda rows: None) -> WriteReport:
-    """Like write_stream(), for a blocking caller (F4). `progress` is called periodically with the rows sent."""
+    """Like write_stream(), for a blocking caller. `progress` is called periodically with the rows sent."""
     operation, schema = _kind_of(kind), table.client_schema
     rows = ArrowRows(source_of(data, schema), RowBatch(schema), operation)
 

@@ -1,9 +1,9 @@
 """Groups buffered write operations into batches. Pure: a session sends them.
 
- B1  Operations on one table are sent in the order in which they were added.
- B2  All operations of a batch use the same schema. In a table that was altered and opened again, the same position may
-     be another column, so its operations start a new batch.
- B3  A new batch starts when one reaches BATCH_BYTES or WRITE_ROWS_MAX, because servers reject larger requests.
+- Operations on one table are sent in the order in which they were added.
+- All operations of a batch use the same schema. In a table that was altered and opened again, the same position may be
+  another column, so its operations start a new batch.
+- A new batch starts when one reaches BATCH_BYTES or WRITE_ROWS_MAX, because servers reject larger requests.
 """
 
 from kudu_storage.client.cluster import statuses

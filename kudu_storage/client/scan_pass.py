@@ -1,8 +1,8 @@
 """One pass over the rows of a scan, for the synchronous client.
 
- P1  Each row is returned once, whether callers take rows or batches, and however many threads share the pass.
- P2  A pass that was closed before its end raises an error, so it cannot be mistaken for a complete one. Only for a
-     thread that has stopped the pass itself does it end quietly.
+- Each row is returned once, whether callers take rows or batches, and however many threads share the pass.
+- A pass that was closed before its end raises an error, so it cannot be mistaken for a complete one. Only for a thread
+  that has stopped the pass itself does it end quietly.
 """
 import asyncio
 import threading
@@ -40,7 +40,7 @@ class ScanPass:
         self._rows: Iterator[tuple[Any, ...]] = iter(())        # the rest of the batch that rows() is handing out
         self._columns = scan.spec.columns                       # of those rows
         self._is_closed = False
-        self.stopped_by: int | None = None      # the thread that has taken all the rows it wants (P2)
+        self.stopped_by: int | None = None      # the thread that has taken all the rows it wants
 
     def open(self, *, is_read_whole: bool = False) -> None:
         """Open the first scanner on a server. With `is_read_whole`, a scan of one response also ends in that step."""
@@ -82,7 +82,7 @@ class ScanPass:
             yield block
 
     def rows(self) -> Iterator[tuple[Any, ...]]:
-        """The remaining rows. Those that the caller does not take stay for the next one (P1)."""
+        """The remaining rows. Those that the caller does not take stay for the next one."""
         while True:
             with self._lock:
                 if not self.has_more():

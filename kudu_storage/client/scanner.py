@@ -2,15 +2,14 @@
 
     table.scanner().add_predicate(table["id"] >= 10).to_polars()
 
- U1  next_batch(), blocks(), xbatches() and iteration continue where the last of them stopped, to the row.
- U2  read_all_tuples(), to_arrow(), the frames and each Arrow stream take the rows that U1 has left. If U1 has taken
-     none, each of them is a scan of its own, at the same snapshot if the read mode has one.
- U3  A second use never gets an empty result because the rows were read before or the scanner is closed; it gets an
-     error.
- U4  Readers that divide one scan among them are not a second use: next_batch(), a loop that continues where another
-     reader stopped, and loops in other threads. After the last row, loops and read_all_tuples() then get no rows, as
-     in kudu-python.
- U5  A loop that calls close() once it has enough rows is not a second use either. It ends as if those were the last.
+- next_batch(), blocks(), xbatches() and iteration continue where the last of them stopped, to the row.
+- read_all_tuples(), to_arrow(), the frames and each Arrow stream take the rows that those calls have left. If none were
+  taken, each of them is a scan of its own, at the same snapshot if the read mode has one.
+- A second use never gets an empty result because the rows were read before or the scanner is closed; it gets an error.
+- Readers that divide one scan among them are not a second use: next_batch(), a loop that continues where another reader
+  stopped, and loops in other threads. After the last row, loops and read_all_tuples() then get no rows, as in
+  kudu-python.
+- A loop that calls close() once it has enough rows is not a second use either. It ends as if those were the last.
 """
 import datetime
 import threading
@@ -279,12 +278,12 @@ class Scanner(BaseScanner["Table"], ScanReads):
 
     def __init__(self, table: Table, spec: ScanSpec | None = None, tablets: list[Tablet] | None = None) -> None:
         super().__init__(table, spec, tablets)
-        self._cursor: ScanPass | None = None        # the pass that is read in parts (U1)
+        self._cursor: ScanPass | None = None        # the pass that is read in parts
         self._was_read_in_parts = False
-        self._is_divided = False                    # among several readers (U4)
+        self._is_divided = False                    # Several readers divide the scan.
         self._creator = threading.get_ident()
-        self._last_reader: int | None = None        # the thread that last began to read the cursor (U5)
-        self._claimed: TableScan | None = None      # of the last cursor, once a reader has taken it over (U2)
+        self._last_reader: int | None = None        # the thread that last began to read the cursor
+        self._claimed: TableScan | None = None      # of the last cursor, once a reader has taken it over
         self._read_from: ScanPosition | None = None     # where the last read of all rows began
         self._failed_at: ScanPosition | None = None     # the same, if that read has returned no rows
         self._passes: WeakMembers[ScanPass] = WeakMembers()
@@ -347,16 +346,16 @@ class Scanner(BaseScanner["Table"], ScanReads):
 
     @property
     def _has_no_next_batch(self) -> bool:
-        """Whether the scan is at its end, or this thread has stopped it (U5)."""
+        """Whether the scan is at its end, or this thread has stopped it."""
         return self._is_at_end or (self._cursor is not None and self._cursor.stopped_by == threading.get_ident())
 
     @property
     def _is_drained(self) -> bool:
-        """Whether readers that divide the scan have taken its last row (U4)."""
+        """Whether readers that divide the scan have taken its last row."""
         return self._is_divided and self._cursor is not None and self._is_at_end and not self._is_closed
 
     def _require_rows_unread(self) -> None:
-        """Raise rather than return an empty result if the rows were already read or the scanner is closed (U3)."""
+        """Raise rather than return an empty result if the rows were already read or the scanner is closed."""
         if self._is_closed:
             raise scanner_closed()
         if self._was_read_in_parts and (self._cursor is None or self._is_at_end):
@@ -370,14 +369,14 @@ class Scanner(BaseScanner["Table"], ScanReads):
         return self._restart(is_read_whole) if self._cursor is None or self._is_at_end else self._cursor
 
     def _claim(self) -> ScanPass:
-        """The remaining rows, for the caller alone (U2)."""
+        """The remaining rows, for the caller alone."""
         with self._turn:
             scan_pass = self._unread(is_read_whole=True)
             self._cursor, self._claimed = None, scan_pass.scan
             return scan_pass
 
     def _share(self) -> ScanPass:
-        """The remaining rows, for a caller that may stop before their end (U1)."""
+        """The remaining rows, for a caller that may stop before their end."""
         with self._turn:
             continues = self._was_read_in_parts and not self._is_at_end
             divides = continues or threading.get_ident() != self._creator

@@ -3,17 +3,17 @@
 Passing a call to another thread and its result back takes longer than a server needs for a row. So the calling thread
 runs the loop until its own result is ready. Threads that call meanwhile wait for theirs, and one of them drives next.
 
- L1  At most one thread runs the loop. `_driver` says which, and changes only under `_state`.
- L2  A caller returns when its own work is done, even if another thread drove the loop until then.
- L3  A signal handler runs only while its thread holds neither the loop nor a lock: the thread releases the loop first.
-     So a handler may call the client, or wait for threads that do. If it raises, the caller's work is cancelled, and
-     has ended before the exception propagates.
- L4  A thread that is already in an event loop, such as a notebook's, cannot run this one too, so a background thread is
-     started for it. One is also started for work that no caller waits for.
- L5  A thread that is interrupted at any instruction leaves the loop usable for the others: acquiring the loop,
-     releasing it and starting to wait are atomic with respect to signal handlers.
- L6  The loop stands still between calls. After a pause it polls its sockets before a direct call is sent, or that would
-     use a connection which its server has closed long ago.
+- At most one thread runs the loop. `_driver` says which, and changes only under `_state`.
+- A caller returns when its own work is done, even if another thread drove the loop until then.
+- A signal handler runs only while its thread holds neither the loop nor a lock: the thread releases the loop first. So
+  a handler may call the client, or wait for threads that do. If it raises, the caller's work is cancelled, and has
+  ended before the exception propagates.
+- A thread that is already in an event loop, such as a notebook's, cannot run this one too, so a background thread is
+  started for it. One is also started for work that no caller waits for.
+- A thread that is interrupted at any instruction leaves the loop usable for the others: acquiring the loop, releasing
+  it and starting to wait are atomic with respect to signal handlers.
+- The loop stands still between calls. After a pause it polls its sockets before a direct call is sent, or that would
+  use a connection which its server has closed long ago.
 """
 import asyncio
 import math
@@ -32,7 +32,7 @@ from kudu_storage.rpc.event_loop import EventLoop
 
 # Whether some work is done. Whatever makes it true calls SharedLoop._notify() afterwards.
 type _Condition = Callable[[], bool]
-_PAUSE_S: Final = 0.002     # After such a pause, a server may have closed its connection (L6).
+_PAUSE_S: Final = 0.002     # After such a pause, a server may have closed its connection.
 
 
 class _Job[Result]:
@@ -87,7 +87,7 @@ class _Job[Result]:
 
 
 class _DirectJobs:
-    """The direct calls that have no task yet. One timer serves them all (direct_calls.C2). Belongs to the driver."""
+    """The direct calls that have no task yet. One timer serves them all. Belongs to the driver."""
 
     def __init__(self, loop: EventLoop) -> None:
         self.loop = loop
@@ -121,7 +121,7 @@ class _DirectJob[Result](_Job[Result]):
         if loop.time() - self._direct.polled_at < _PAUSE_S and not loop.is_closed():
             self._send()
         else:
-            self._unsent = loop.call_later(0, self._send)       # timers run after the callbacks of sockets (L6)
+            self._unsent = loop.call_later(0, self._send)       # timers run after the callbacks of sockets
             self._direct.jobs[self] = None
         self.is_submitted = True
 
@@ -277,7 +277,7 @@ class SharedLoop:
             job.is_submitted = True
 
     def _abandon(self, job: _Job[Any]) -> None:
-        """Cancel the job of a caller that was interrupted, and wait until it has ended (L3)."""
+        """Cancel the job of a caller that was interrupted, and wait until it has ended."""
         if not job.is_submitted:
             job.drop()
         elif not job.is_done() and not self._loop.is_closed():

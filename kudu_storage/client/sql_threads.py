@@ -1,8 +1,8 @@
 """SQL for the asyncio client. DuckDB blocks, so statements run in worker threads, on a synchronous client.
 
-T1  The two clients exchange their latest timestamps around each statement, so each sees the writes of the other.
-    For that, the asyncio client also looks for new ranges after a statement that may have written.
-T2  A cancelled call ends only when its statement has stopped, so nothing more is sent afterwards.
+- The two clients exchange their latest timestamps around each statement, so each sees the writes of the other. For
+  that, the asyncio client also looks for new ranges after a statement that may have written.
+- A cancelled call ends only when its statement has stopped, so nothing more is sent afterwards.
 """
 import asyncio
 import contextlib
@@ -37,7 +37,7 @@ class _Call:
         self._is_stopped = True
         while self._connection is not None and not self.future.done():
             self._connection.interrupt()
-            with contextlib.suppress(asyncio.CancelledError):  # The call ends only once its statement has stopped (T2).
+            with contextlib.suppress(asyncio.CancelledError):  # The call ends only once its statement has stopped.
                 await asyncio.wait([self.future], timeout=_INTERRUPT_INTERVAL_S)
 
 
@@ -66,7 +66,7 @@ class SqlThreads:
         finally:
             self._calls.discard(call)
             if self._client is not None:
-                # The asyncio client must see the statement's writes (T1).
+                # The asyncio client must see the statement's writes.
                 self._cluster.observe(self._client.cluster.latest_timestamp)
 
     async def close(self) -> None:
@@ -79,7 +79,7 @@ class SqlThreads:
     def _run(self, call: _Call, arguments: Mapping[str, Any]) -> Any:
         with self._connecting:
             client = self._client = self._client or self._connect()
-        # The statement must see the asyncio client's writes (T1).
+        # The statement must see the asyncio client's writes.
         client.run(_observe(client.cluster, self._cluster.latest_timestamp))
         relation = client._sql(**arguments, on_connect=call.begin)
         return None if relation is None else relation.materialize()

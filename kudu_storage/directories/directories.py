@@ -1,7 +1,7 @@
 """`Directories`: the tables in servers' directories, as a Catalog of the scan interface.
 
-D1  Nothing is created, locked or changed, so the servers may be running.
-D2  Each query reads the files as they are then. Replayed tablets are kept for as long as their files do not change.
+- Nothing is created, locked or changed, so the servers may be running.
+- Each query reads the files as they are then. Replayed tablets are kept for as long as their files do not change.
 """
 import datetime
 import functools
@@ -167,7 +167,7 @@ class _Tables:
                                                                replica_stamp(self._masters))
 
     def successor(self) -> _Tables:
-        """Return the current tables, with the tablets that were replayed for these (D2)."""
+        """Return the current tables, with the tablets that were replayed for these."""
         return _Tables(self._servers, self._settings, self._tablets)
 
     def _ids_by_name(self) -> dict[str, str]:

@@ -1,10 +1,10 @@
 """Lists the replicas on some servers, and opens the best replica of a tablet. Read-only.
 
-B1  The best replica is the one whose log is known to be committed furthest.
-B2  An operation is known to be committed if it has a COMMIT, or if a majority of the voters received it from the leader
-    that created it. A cluster that was killed has acknowledged writes of the second kind.
-B3  A replica that cannot be opened gives way to the next best.
-B4  Rows that may lack an acknowledged write are refused, unless the caller allows that.
+- The best replica is the one whose log is known to be committed furthest.
+- An operation is known to be committed if it has a COMMIT, or if a majority of the voters received it from the leader
+  that created it. A cluster that was killed has acknowledged writes of the second kind.
+- A replica that cannot be opened gives way to the next best.
+- Rows that may lack an acknowledged write are refused, unless the caller allows that.
 """
 import contextlib
 import logging
@@ -122,14 +122,14 @@ def _stamp(path: str | Path) -> object:
 
 
 def committed_index(end: LogEnd, ends: Iterable[LogEnd]) -> int:
-    """Return the index up to which a log is known to be committed, given the ends of all replicas' logs (B2). Pure."""
+    """Return the index up to which a log is known to be committed, given the ends of all replicas' logs. Pure."""
     holders = {other.uuid for other in ends if other.uuid in end.voters and other.last.index >= end.last.index
                and other.last.term == other.current_term == end.last.term}
     return end.last.index if is_majority(len(holders), len(end.voters)) else end.commit_index
 
 
 def open_best(replicas: Sequence[ReplicaOnDisk], settings: ReplaySettings) -> FixedRows:
-    """Replay the best of a tablet's ready replicas (B1). Raises NotFound (B4), or the first replica's error."""
+    """Replay the best of a tablet's ready replicas. Raises NotFound, or the first replica's error."""
     failures: dict[ReplicaOnDisk, KuduStorageError] = {}
     ends: dict[ReplicaOnDisk, LogEnd] = {}
     for replica in replicas if len(replicas) > 1 else ():
@@ -156,7 +156,7 @@ def open_best(replicas: Sequence[ReplicaOnDisk], settings: ReplaySettings) -> Fi
             _log.warning("%s is read instead of a replica that cannot be: %s", place, failure)
             if indexes.get(other, -1) > indexes.get(replica, -1):
                 _doubt(f"{lacks}: {place} is behind a replica that cannot be read", settings)
-        # With the logs of all voters, B2 finds every acknowledged write.
+        # With the logs of all voters, every acknowledged write is found on a majority.
         if voter_count < len(voters) and ((rows.report.pending and not rows.report.pending_applied) or any(
                 other.last.index > rows.applied_index for other in ends.values())):
             _doubt(f"{lacks}: {place} omits pending operations, which may have been acknowledged", settings)
@@ -167,7 +167,7 @@ def open_best(replicas: Sequence[ReplicaOnDisk], settings: ReplaySettings) -> Fi
 
 
 def _doubt(text: str, settings: ReplaySettings) -> None:
-    """Raise NotFound, or warn (B4)."""
+    """Raise NotFound, or warn."""
     if not settings.allow_missing:
         raise NotFound(text, advice=f"add the directories of the other tablet servers, {OR_ALLOW_MISSING}")
     _log.warning("%s", text)

@@ -1,9 +1,9 @@
 """A table in servers' directories as a Source of the scan interface. Read-only and thread-safe.
 
-S1  A tablet's log is replayed when a query needs the tablet, unless its files are unchanged since the last time. All
-    scans of one query or transaction read the same rows of it. A transaction omits what was written after its start.
-S2  A scan fails before its first row if its predicates do not exclude every missing part of the table.
-S3  Stores are read by column id, so a replica with an older schema version gives the same columns as the others.
+- A tablet's log is replayed when a query needs the tablet, unless its files are unchanged since the last time. All
+  scans of one query or transaction read the same rows of it. A transaction omits what was written after its start.
+- A scan fails before its first row if its predicates do not exclude every missing part of the table.
+- Stores are read by column id, so a replica with an older schema version gives the same columns as the others.
 """
 import contextlib
 import copy
@@ -39,7 +39,7 @@ _THREADS_MAX: Final = 8
 
 
 class LazyTablet:
-    """The ready replicas of a tablet, and the rows of the best one once they are needed (S1)."""
+    """The ready replicas of a tablet, and the rows of the best one once they are needed."""
 
     def __init__(self, replicas: Sequence[ReplicaOnDisk], settings: ReplaySettings) -> None:
         self.replicas = replicas
@@ -130,7 +130,7 @@ class TableSource:
             rowset.live_row_count or 0 for tablet in self.tablets for rowset in tablet.replicas[0].superblock.rowsets)
 
     def _needed(self, predicates: Sequence[Predicate]) -> list[tuple[Part, LazyTablet]]:
-        """Return the tablets that may have matching rows. Raises NotFound (S2) or InvalidArgument."""
+        """Return the tablets that may have matching rows. Raises NotFound or InvalidArgument."""
         if self.layout.conflict is not None:
             raise copy.copy(self.layout.conflict)
         pruners = {}
@@ -159,7 +159,7 @@ class TableSource:
             if dropped := [column.name for column in self.schema if column.name in used and column.id not in kept]:
                 raise ViewOutdated(f"column {dropped[0]!r} was dropped from table {self.name!r}")
         try:
-            # Stores are read by column id, so an older schema version gives the same columns (S3).
+            # Stores are read by column id, so an older schema version gives the same columns.
             plan = ScanPlan(view.rowsets, view.memrowsets, self.schema, snapshot, columns, predicates)
             for block in (RankedScan(plan, rankings) if rankings
                           else plan.scan(ordered=self.name in at.ordered, limit=limit, threads=threads)):

@@ -1,10 +1,10 @@
 """Decides which tablets make up a table, and which of them are missing from a set of replicas. Pure.
 
-T1  A master's catalog decides the name, the schema and the tablets of each table that it knows. Replicas of dropped
-    tables and ranges, which a server that was down still has, are then left out.
-T2  Without a catalog, the superblock with the highest schema version gives the name and the schema. A tablet is known
-    to be missing if another hash bucket of its range is present. Tombstones and incomplete copies count as absent.
-T3  Without a catalog, a range that no replica covers may or may not exist. It counts as missing too.
+- A master's catalog decides the name, the schema and the tablets of each table that it knows. Replicas of dropped
+  tables and ranges, which a server that was down still has, are then left out.
+- Without a catalog, the superblock with the highest schema version gives the name and the schema. A tablet is known to
+  be missing if another hash bucket of its range is present. Tombstones and incomplete copies count as absent.
+- Without a catalog, a range that no replica covers may or may not exist. It counts as missing too.
 """
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
@@ -33,7 +33,7 @@ class CatalogTable:
 
 @dataclass(frozen=True, slots=True)
 class Part:
-    """A tablet, or a range that no replica covers (T3). `tablet_id` is None where nothing records it."""
+    """A tablet, or a range that no replica covers. `tablet_id` is None where nothing records it."""
 
     partitions: PartitionSchema
     partition: Partition
@@ -62,12 +62,12 @@ class TableLayout:
 
 
 def newest(superblocks: Sequence[Superblock]) -> Superblock:
-    """Return the superblock that has seen the most alterations of its table (T2)."""
+    """Return the superblock that has seen the most alterations of its table."""
     return max(superblocks, key=lambda superblock: (superblock.schema_version, superblock.is_ready))
 
 
 def layout_by_catalog(table: CatalogTable, superblocks: Sequence[Superblock]) -> TableLayout:
-    """Return a table's layout (T1). A replica that is newer than the catalog is a conflict."""
+    """Return a table's layout. A replica that is newer than the catalog is a conflict."""
     schema = Schema.from_pb(table.entry.schema)
     ready = [superblock for superblock in superblocks if superblock.is_ready]
     for superblock in ready:
@@ -84,7 +84,7 @@ def layout_by_catalog(table: CatalogTable, superblocks: Sequence[Superblock]) ->
 
 
 def layout_by_replicas(superblocks: Sequence[Superblock]) -> TableLayout:
-    """Return a table's layout (T2, T3). Two tablets that hold the same keys are a conflict."""
+    """Return a table's layout. Two tablets that hold the same keys are a conflict."""
     latest = newest(superblocks)
     present = _parts([superblock for superblock in superblocks if superblock.is_ready], latest.schema)
     ranges: dict[tuple[bytes, bytes], dict[tuple[int, ...], Part]] = defaultdict(dict)

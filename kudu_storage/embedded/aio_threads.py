@@ -1,9 +1,9 @@
 """The threads of one AsyncTablet in one process. It has its own, so that its calls never wait for a program's jobs.
 
-A1  Reads never queue behind writes, which may wait for a transaction for any time.
-A2  A write that was given up begins no further batch, and has ended before any later write of any event loop begins.
-    One that is reading a stream's source counts as ended, because that may never return.
-A3  A call that was given up stops waiting for the owner or for a transaction, so it does not delay the program's exit.
+- Reads never queue behind writes, which may wait for a transaction for any time.
+- A write that was given up begins no further batch, and has ended before any later write of any event loop begins. One
+  that is reading a stream's source counts as ended, because that may never return.
+- A call that was given up stops waiting for the owner or for a transaction, so it does not delay the program's exit.
 """
 import asyncio
 import threading

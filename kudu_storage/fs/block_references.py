@@ -39,7 +39,7 @@ def live_references(superblock: Any) -> Iterator[BlockReference]:
 
 
 def named_block_ids(superblock: Any) -> Iterator[int]:
-    """Yield all referenced ids, including orphaned ones, for BlockManager.notify_block_id (blocks/manager.B5)."""
+    """Yield all referenced ids, including orphaned ones, for BlockManager.notify_block_id (blocks/manager.py)."""
     for reference in live_references(superblock):
         yield reference.block_id
     for block in superblock.orphaned_blocks:

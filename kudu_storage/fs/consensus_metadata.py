@@ -1,8 +1,8 @@
 """Consensus metadata of one replica on disk: term, vote and committed configuration. Does blocking I/O.
 
-I1  The term never decreases, and there is at most one vote in a term (R2, R3). The caller ensures this; this module
-    rejects only a negative term and a vote for an empty name.
-I2  When `write_consensus_metadata` returns, the new state survives a crash.
+- The term never decreases, and there is at most one vote in a term (R2, R3). The caller ensures this; this module
+  rejects only a negative term and a vote for an empty name.
+- When `write_consensus_metadata` returns, the new state survives a crash.
 
 The pending configuration is not stored here. It is in the log until it is committed.
 """

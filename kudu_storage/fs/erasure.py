@@ -1,7 +1,7 @@
 """Empties the directories of a server that has lost some of them, so that it can start as a new one. Does blocking I/O.
 
-E1  Nothing is deleted unless all that the directories contain belongs to one server.
-E2  The instance files go first. So no server starts with its old UUID and only a part of its votes and logs.
+- Nothing is deleted unless all that the directories contain belongs to one server.
+- The instance files go first. So no server starts with its old UUID and only a part of its votes and logs.
 """
 import contextlib
 import os
@@ -41,7 +41,7 @@ def is_erasable(roots: ServerRoots) -> bool:
 
 
 def check_erasable(roots: ServerRoots, *, force: bool) -> None:
-    """Raise InvalidArgument unless E1 holds and, without `force`, all replicas are known to have peers."""
+    """Raise InvalidArgument unless all is one server's and, without `force`, all replicas are known to have peers."""
     uuids = set()
     for root in all_roots(roots):
         for name in _foreign_names(root):
@@ -100,7 +100,7 @@ def locked_for_erasure(roots: ServerRoots) -> Iterator[None]:
 def erase(roots: ServerRoots, disk: Disk) -> None:
     """Delete all files of a checked and locked file system. After an interruption, call it again. Raises OSError."""
     present = [root for root in all_roots(roots) if is_dir(root)]
-    for root in present:        # No server may start with its old UUID and a part of its files (E2).
+    for root in present:        # No server may start with its old UUID and a part of its files.
         _remove(root, [INSTANCE], disk)
     for root in present:
         _remove(root, [*contents(root), *_DIRECTORIES], disk)

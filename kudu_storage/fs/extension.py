@@ -6,7 +6,7 @@ file system that opens, and repeating the call finishes the work.
 
 A directory that is no longer specified, or whose disk was replaced, is lost. Its replacement gets a new uuid, and the
 instance files keep listing the old one. New block ids then avoid those on the lost disk, so that it can come back if it
-was only unmounted (blocks/log_manager.L5).
+was only unmounted (blocks/log_manager.py).
 
 Does blocking I/O. May not touch: the contents of blocks.
 """

@@ -1,8 +1,8 @@
 """Formats a server's file system, reads its instance files, and checks it for missing and orphaned blocks.
 
-F1  The `instance` files come last: once there is one, all roots have their directories. What a crash leaves before
-    that holds no data, and the next attempt removes it.
-F2  A check never writes. A repair holds the locks of the data directories.
+- The `instance` files come last: once there is one, all roots have their directories. What a crash leaves before that
+  holds no data, and the next attempt removes it.
+- A check never writes. A repair holds the locks of the data directories.
 
 Does blocking I/O. May not touch: the contents of blocks, logs.
 """
@@ -88,7 +88,7 @@ def format_file_system(roots: ServerRoots, *, uuid: str | None = None, block_man
 
 
 def contents(root: Path) -> list[str]:
-    """The sorted names in a root, without what `rm -r DIR/*` or an interrupted format leaves (F1). Raises OSError."""
+    """The sorted names in a root, without what `rm -r DIR/*` or an interrupted format leaves. Raises OSError."""
     return sorted(path.name for path in root.iterdir()
                   if not _is_hidden_file(path) and not _is_left_by_format(path)) if exists(root) else []
 

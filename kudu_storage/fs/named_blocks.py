@@ -69,7 +69,7 @@ def named_elsewhere(roots: ServerRoots) -> dict[Path, NamedBlocks]:
 
 
 def required_blocks(roots: ServerRoots, named: NamedBlocks | None = None) -> set[int] | None:
-    """Return the blocks that must exist before space without a record is freed (log_manager.L7), or None if unknown.
+    """Return the blocks that must exist before space without a record is freed, or None if unknown.
 
     `named` is the result of read_named_blocks(), if the caller has it.
     """

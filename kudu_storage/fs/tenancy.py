@@ -1,14 +1,14 @@
 """Shares a file system's block manager among the tablets ("tenants") that this process has open in it.
 
-S1  A process has one block manager, and one set of directory locks, for each file system. The last tablet closes it.
-S2  A tablet is open, or being copied, at most once.
-S3  Blocks are deleted as garbage only if a crashed operation provably created them: it journaled them for this metadata
-    root (kudu_storage.fs.blocks.unfinished), and no superblock needs them. They are identified before the first tenant
-    writes. If a superblock is unreadable, or a tablet has none, nothing is deleted. Other unneeded blocks are only
-    logged, and left to `fs check --repair`, because the metadata may be outdated or from elsewhere. Blocks that
-    superblocks in another of the roots need are never deleted, even by compactions, because those superblocks may be
-    the newest; if they cannot be read, that holds for all existing blocks. An interrupted tablet copy keeps its blocks,
-    so that it can resume.
+- A process has one block manager, and one set of directory locks, for each file system. The last tablet closes it.
+- A tablet is open, or being copied, at most once.
+- Blocks are deleted as garbage only if a crashed operation provably created them: it journaled them for this metadata
+  root (kudu_storage.fs.blocks.unfinished), and no superblock needs them. They are identified before the first tenant
+  writes. If a superblock is unreadable, or a tablet has none, nothing is deleted. Other unneeded blocks are only
+  logged, and left to `fs check --repair`, because the metadata may be outdated or from elsewhere. Blocks that
+  superblocks in another of the roots need are never deleted, even by compactions, because those superblocks may be the
+  newest; if they cannot be read, that holds for all existing blocks. An interrupted tablet copy keeps its blocks, so
+  that it can resume.
 
 Thread-safe, and stays consistent whatever a signal handler raises. An opener waits for other openers, and for a last
 tenant that is closing. Does blocking I/O. May not touch: logs, the contents of blocks.
@@ -59,7 +59,7 @@ class _OpenFileSystem:
             raise
 
     def admit(self, tablet_id: str | None) -> Tenant:
-        """Add a tenant. The caller holds _lock. Raises DirectoryLocked (S2)."""
+        """Add a tenant. The caller holds _lock. Raises DirectoryLocked."""
         if tablet_id in self.tablets:
             raise DirectoryLocked(f"tablet {tablet_id} is already open in this process, or a tablet copy of it is "
                                   "in progress",
@@ -88,8 +88,7 @@ class Tenant:
         return self._shared.changing
 
     def delete_garbage(self) -> None:
-        """Delete the blocks that crashes left (S3), after the file system was opened. Failures are left for the next
-        open.
+        """Delete the blocks that crashes left, after the file system was opened. Failures are left for the next open.
         """
         if self._shared is None:
             return
@@ -180,7 +179,7 @@ def _named_blocks(roots: ServerRoots) -> NamedBlocks | None:
 
 
 def _garbage(roots: ServerRoots, blocks: BlockManager, named: NamedBlocks | None) -> tuple[int, ...]:
-    """Return the blocks that a crash left (S3), and reserve all ids that superblocks reference (blocks/manager.B5)."""
+    """Return the blocks that a crash left, and reserve all ids that superblocks reference."""
     noted = blocks.note_unfinished(roots.metadata_root)
     blocks.keep_blocks(_needed_elsewhere(roots, blocks))
     if named is None:
@@ -205,8 +204,7 @@ def _garbage(roots: ServerRoots, blocks: BlockManager, named: NamedBlocks | None
 
 
 def _needed_elsewhere(roots: ServerRoots, blocks: BlockManager) -> set[int]:
-    """S3. A failed disk does not count, because a server that has one must still be able to free space on the others.
-    """
+    """Return the blocks that other roots need. A failed disk does not count, or no other could free space."""
     failed = {directory.path.parent for directory in blocks.directories.all if directory.failure is not None}
     needed: set[int] = set()
     for root, there in named_elsewhere(roots).items():

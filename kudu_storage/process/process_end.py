@@ -1,15 +1,15 @@
 """Cleanup at process exit: sessions are flushed, and files and connections that were left open are closed.
 
-X1  Nothing is closed or abandoned until all of the program's `atexit` functions have run, in whatever order they were
-    registered. They may still write and flush.
-X2  Sessions are also flushed once before that, while the servers and directories that other `atexit` functions and
-    finalizers remove still exist.
-X3  A forked worker of `multiprocessing` runs its own `atexit` functions, and none of its parent's. Its sessions end,
-    and its logs are flushed, after those and after its last thread. A child of Celery's pool does not even wait for
-    threads; both are flushed at its last signal.
-X4  An object is closed before those that it uses. That is the newest first, but after all that are marked `is_early`,
-    because they may use objects that are newer than themselves.
-X5  A process whose sessions could not be written exits with 120, as Python does if it cannot flush its own streams.
+- Nothing is closed or abandoned until all of the program's `atexit` functions have run, in whatever order they were
+  registered. They may still write and flush.
+- Sessions are also flushed once before that, while the servers and directories that other `atexit` functions and
+  finalizers remove still exist.
+- A forked worker of `multiprocessing` runs its own `atexit` functions, and none of its parent's. Its sessions end, and
+  its logs are flushed, after those and after its last thread. A child of Celery's pool does not even wait for threads;
+  both are flushed at its last signal.
+- An object is closed before those that it uses. That is the newest first, but after all that are marked `is_early`,
+  because they may use objects that are newer than themselves.
+- A process whose sessions could not be written exits with 120, as Python does if it cannot flush its own streams.
 """
 import atexit
 import os
@@ -29,13 +29,13 @@ _FLUSH_FAILED: Final = 120
 
 
 def at_process_end(*, flush: Callable[[], None] = lambda: None, end: Callable[[], None]) -> None:
-    """Register the two steps of one kind of session: `flush` leaves the sessions usable (X2), `end` comes last."""
+    """Register the two steps of one kind of session: `flush` leaves the sessions usable, `end` comes last."""
     _flushes.append(flush)
     _endings.append(end)
 
 
 def at_worker_end(flush: Callable[[], None]) -> None:
-    """Register what stands in for a kind of `Finalizer` in a worker, which calls none (X3)."""
+    """Register what stands in for a kind of `Finalizer` in a worker, which calls none."""
     _worker_flushes.append(flush)
 
 
@@ -87,7 +87,7 @@ class Finalizer:
 
     def __init__(self, owner: object, function: Callable[..., object], /, *arguments: Any,
                  is_early: bool = False) -> None:
-        self.is_early = is_early        # It may use newer objects, so it is closed before them (X4).
+        self.is_early = is_early        # It may use newer objects, so it is closed before them.
         _finalizers[self] = weakref.ref(owner, self), function, arguments
 
     def __call__(self, _: object = None) -> None:
@@ -115,7 +115,7 @@ def _call_each(functions: Iterable[Callable[[], None]]) -> None:
 
 
 class _AtExit:
-    """`atexit` calls this in order (X2), and drops it after it has called all functions (X1)."""
+    """`atexit` calls this in order, and drops it after it has called all functions."""
 
     # Not set before the call: atexit._clear() drops the object too, in a process that is only beginning.
     _when_dropped: ClassVar[weakref.ref[_AtExit] | None] = None
@@ -140,7 +140,7 @@ def _end_after_late_import(dropped: object) -> None:
 
 
 class _WorkerExit:
-    """Stands in for `os._exit()` in a worker (X3). For any other caller than `multiprocessing`, it exits at once.
+    """Stands in for `os._exit()` in a worker. For any other caller than `multiprocessing`, it exits at once.
 
     That call is the only step which every forked worker takes. Whether the hooks of `threading` and `atexit` run, and
     in which order, depends on the thread that has forked.
@@ -186,7 +186,7 @@ def _watch_celery_child() -> None:
         signals.worker_process_shutdown.connect(_end_worker, weak=False)
 
 
-# The function that was registered last is called first, and weakref registers its own with the first finalizer (X2).
+# The function that was registered last is called first, and weakref registers its own with the first finalizer.
 weakref.finalize(_AtExit, int)
 _registered = weakref.ref(atexit.register(_AtExit()), _end_after_late_import)
 _watch_celery_child()

@@ -1,8 +1,8 @@
 """A source as a pyarrow.dataset.Dataset, for pyarrow itself, Ibis, DataFusion, Dask and other readers.
 
-D1  pyarrow applies the whole filter again to the rows that a scan returns, so push-down cannot change a result.
-D2  Arrow's C++ code cannot call a dataset that is written in Python. Functions that bypass the methods below, such as
-    Scanner.from_dataset(), get an error from the C++ base object: never a crash, and never an empty result.
+- pyarrow applies the whole filter again to the rows that a scan returns, so push-down cannot change a result.
+- Arrow's C++ code cannot call a dataset that is written in Python. Functions that bypass the methods below, such as
+  Scanner.from_dataset(), get an error from the C++ base object: never a crash, and never an empty result.
 """
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any
@@ -26,7 +26,7 @@ class SourceDataset(pyarrow.dataset.UnionDataset):      # type: ignore[misc]
 
     def __init__(self, source: Source, read_point: Callable[[], ReadPoint] = ReadPoint, where: Any = None) -> None:
         schema = pyarrow.schema(ArrowStream(source.schema, ()))
-        # Arrow's C++ code must get an error, and not an empty result (D2).
+        # Arrow's C++ code must get an error, and not an empty result.
         unreadable = pyarrow.dataset.FileSystemDataset.from_paths(
             [_NOT_A_FILE], schema, pyarrow.dataset.IpcFileFormat(), pyarrow.fs.LocalFileSystem())
         super().__init__(schema, [unreadable])
@@ -113,7 +113,7 @@ def _scanner(source: Source, at: ReadPoint, columns: Any, where: Any, limit: int
     names, predicates = _needed_columns(source, columns, where), _predicates(source, where)
     blocks = at.evaluation and at.evaluation.opened(source, names, predicates, at)
     rows = ArrowStream(source.schema.project(names), blocks or source.scan(names, predicates, limit, at))
-    # pyarrow applies the whole filter again, so push-down cannot change the result (D1).
+    # pyarrow applies the whole filter again, so push-down cannot change the result.
     return pyarrow.dataset.Scanner.from_batches(pyarrow.RecordBatchReader.from_stream(rows), columns=columns,
                                                 filter=where, **options)
 

@@ -1,14 +1,14 @@
 """Writes the rows of a SQL statement that reads its own table, as table/row_changes.py says.
 
-H1  A row is expected to have the cells that it had in the evaluation, in the columns that this has read. Those that the
-    query does not return are looked up.
-H2  No retry sees the statement's own writes. Retries come last, because a connection runs one query at a time.
+- A row is expected to have the cells that it had in the evaluation, in the columns that this has read. Those that the
+  query does not return are looked up.
+- No retry sees the statement's own writes. Retries come last, because a connection runs one query at a time.
     - If each row depends on no other row of the table, only the changed rows are evaluated again.
     - Otherwise, a statement that has written nothing begins again at a new snapshot.
     - Otherwise it is evaluated at its snapshot, but with the current versions of the changed rows. If that gives the
       written rows as they were written, it is as if the other writers had come first, and the rest is written too.
     - Otherwise it fails. So does one whose input cannot be read again.
-H3  Of an UPSERT's rows with one key, the first is checked, and the others follow it without a condition.
+- Of an UPSERT's rows with one key, the first is checked, and the others follow it without a condition.
 """
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext
@@ -90,7 +90,7 @@ class CheckedWrites(Statement):
                 self._write(batches)
         return self.report()
 
-    # -- retries (H2), each of which yields the batches to write -------------------------------------------------------
+    # -- retries, each of which yields the batches to write ------------------------------------------------------------
     def _retried_alone(self) -> Iterator[list[Any]]:
         for blocks in self.changed_rows(None):
             changed = {row[:len(self._keys)]: dict(zip(block.schema.names, row, strict=True))

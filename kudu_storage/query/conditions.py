@@ -2,10 +2,10 @@
 
 An adapter translates the engine's expression into a `Condition`, with None for each part that it does not know.
 
-C1  Every row that the engine would keep satisfies the predicates. If the result is exact, no other row does.
-C2  A value is compared only if the column can hold exactly that value, so no engine's rules for casts matter.
-C3  DuckDB and polars sort NaN above all numbers, while a predicate never matches it. So their lower bounds on a
-    floating-point column are pushed down only beside a predicate that excludes NaN for them too.
+- Every row that the engine would keep satisfies the predicates. If the result is exact, no other row does.
+- A value is compared only if the column can hold exactly that value, so no engine's rules for casts matter.
+- DuckDB and polars sort NaN above all numbers, while a predicate never matches it. So their lower bounds on a
+  floating-point column are pushed down only beside a predicate that excludes NaN for them too.
 """
 import datetime
 import math
@@ -72,7 +72,7 @@ _NOTHING: Final = PushedDown((), False)
 
 
 def push_down(schema: Schema, condition: Condition, *, nan_is_greatest: bool) -> PushedDown:
-    """Return the predicates that follow from a condition (C1)."""
+    """Return the predicates that follow from a condition."""
     pushed = _predicates(schema, condition, is_negated=False)
     if not nan_is_greatest:
         return pushed
@@ -143,7 +143,7 @@ def _of_prefix(column: ColumnSchema, prefix: bytes) -> PushedDown:
 
 
 def _exact_cell(column: ColumnSchema, value: object) -> bytes | None:
-    """Return the cell that holds exactly this value, or None (C2)."""
+    """Return the cell that holds exactly this value, or None."""
     if not _is_comparable(column, value):
         return None
     try:

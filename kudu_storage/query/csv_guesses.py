@@ -1,10 +1,10 @@
 """Keeps a statement from storing DuckDB's guesses about a CSV file.
 
-G1  A guess that leaves out a line or changes a value fails the statement, and the error names the option for it.
-G2  A column that is only stored is read as text, and converted by the table's column. So is one that is compared with
-    a table's text, which DuckDB would otherwise cast to its guess.
-G3  Any other column has DuckDB's type, and is refused if that type changes one of its values.
-G4  A first line is a header only if the statement says so, needs its names, or could not store it as a row.
+- A guess that leaves out a line or changes a value fails the statement, and the error names the option for it.
+- A column that is only stored is read as text, and converted by the table's column. So is one that is compared with a
+  table's text, which DuckDB would otherwise cast to its guess.
+- Any other column has DuckDB's type, and is refused if that type changes one of its values.
+- A first line is a header only if the statement says so, needs its names, or could not store it as a row.
 """
 import glob
 import os
@@ -68,7 +68,7 @@ _SHORTEST, _PRINTED = (
 
 def without_guesses(connection: SqlConnection, statement: SqlStatement, text: str, values: Mapping[str, object],
                     stored: Collection[ColumnSchema] | None, copies: ExitStack) -> tuple[str, Mapping[str, object]]:
-    """Return the query and its values, with files that are read as G1 to G4 say."""
+    """Return the query and its values, changed so that no guess about a file drops a line or alters a value."""
     database = connection._database
     if not may_read_text_file(statement) and not database.definitions.csv_reads_of(statement.words):
         return text, values
@@ -173,7 +173,7 @@ class CsvReads:
         return read._replace(options={**files[0].dialect, **options})       # This saves a second pass over all rows.
 
     def check(self, read: FileRead) -> None:
-        """Examine a call that cannot be changed, such as that in a view (G1, G3)."""
+        """Examine a call that cannot be changed, such as that in a view."""
         try:
             for file in self._files(read, [path for path in self._paths(read) if not is_pipe(path)]):
                 self._check_values(file, file.types)
@@ -202,7 +202,7 @@ class CsvReads:
         copy.flush()
         return f"/proc/self/fd/{copy.fileno()}"
 
-    # -- lines (G1) ----------------------------------------------------------------------------------------------------
+    # -- lines that a guess would leave out ----------------------------------------------------------------------------
     def _files(self, read: FileRead, paths: list[str]) -> Iterator[_File]:
         options = {name: value for name, value in read.options.items() if name not in ("all_varchar", "columns")}
         if columns := read.options.get("columns"):      # sniff_csv() refuses those that differ from the header
@@ -258,7 +258,7 @@ class CsvReads:
             yield "header", f"the line {lines[-1]!r:.80} of {path} is a row, although it names columns", "true"
 
     def _is_header(self, file: _File, cells: list[str]) -> bool:
-        """Whether the first line is certain to be no row (G4)."""
+        """Whether the first line is certain to be no row."""
         found = {fold(name) for name in file.types if not re.fullmatch(r"column\d+", name)}
         is_renamed = not {"names", "column_names", "columns"}.isdisjoint(file.read.options)
         if not is_renamed and not found.isdisjoint(self.names.taken - self.names.given):
@@ -275,7 +275,7 @@ class CsvReads:
         return len(cells) == len(file.types) and bool({*above} - {"VARCHAR"}) and (
             len(above) > sum(kind in _TEXT_TYPES for kind in kinds) + max(len(cells) - len(kinds), 0))
 
-    # -- values (G2, G3) -----------------------------------------------------------------------------------------------
+    # -- values that a guess would change ------------------------------------------------------------------------------
     def _is_chosen(self, file: _File, name: str) -> bool:
         """Whether the statement gives the type of a column."""
         chosen = file.read.options.get("columns") or file.read.options.get("types")

@@ -1,7 +1,7 @@
 """Runs the statements that are meant for Kudu, and leaves all others to DuckDB.
 
-D1  A statement is Kudu's only if its target can mean nothing else. Whatever is left to DuckDB passes writes.py.
-D2  No write to Kudu runs within DuckDB's transaction, because ROLLBACK would seem to undo it.
+- A statement is Kudu's only if its target can mean nothing else. Whatever is left to DuckDB passes writes.py.
+- No write to Kudu runs within DuckDB's transaction, because ROLLBACK would seem to undo it.
 """
 from collections.abc import Callable, Sequence
 from contextlib import suppress
@@ -92,7 +92,7 @@ class Dispatcher:
             return None if (name := self._find_table(path)) is None else self._catalog.open(name).schema
 
         *earlier, last = script
-        # DuckDB reports a wrong query. A tree may also be too deep, or lack a field (syntax.X1).
+        # DuckDB reports a wrong query. A tree may also be too deep, or lack a field.
         with suppress(KuduStorageError, RecursionError, LookupError):
             tree = self._connection._database.definitions.tree_of(last.text) or {}
             text = with_exact_times(last.text, tree, cache(find_schema), values_by_name(last.placeholders, values))
@@ -213,7 +213,7 @@ class Dispatcher:
         return None if self._is_duckdbs(parts) else self._find_table(parts)
 
     def _is_duckdbs(self, parts: Sequence[str]) -> bool:
-        """Whether a name may mean a table of DuckDB (D1). Only DuckDB knows that after a rename or a failed script."""
+        """Whether a name may mean a table of DuckDB. Only DuckDB knows that after a rename or a failed script."""
         *qualifiers, name = map(fold, parts)
         if "temp" in qualifiers or name in self._connection._shadowed:
             return True

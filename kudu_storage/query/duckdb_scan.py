@@ -1,9 +1,9 @@
 """A source as DuckDB 2 scans it: with projections, filters and an estimate of the number of rows.
 
-K1  DuckDB does not apply a filter that was accepted, so only exact ones are.
-K2  DuckDB asks for the schema whenever it binds a table, by which `Snapshots` tells queries apart.
-K3  For count(*), DuckDB reads a table's first column. A connection therefore puts a placeholder there, which its view
-    hides and which costs no transfer.
+- DuckDB does not apply a filter that was accepted, so only exact ones are.
+- DuckDB asks for the schema whenever it binds a table, by which `Snapshots` tells queries apart.
+- For count(*), DuckDB reads a table's first column. A connection therefore puts a placeholder there, which its view
+  hides and which costs no transfer.
 """
 import math
 from collections.abc import Iterator, Sequence
@@ -35,11 +35,11 @@ class DuckDbScan:
     def __init__(self, source: Source, snapshots: Snapshots, *, has_placeholder: bool) -> None:
         self.source, self.source_schema = source, source.schema
         self._snapshots = snapshots
-        # For count(*), DuckDB reads the first column, and the placeholder costs no transfer (K3).
+        # For count(*), DuckDB reads the first column, and the placeholder costs no transfer.
         self._declared = Schema((_PLACEHOLDER, *map(_plain, source.schema))) if has_placeholder else source.schema
 
     def __arrow_c_schema__(self) -> object:
-        self._snapshots.bind(self.source.table_id)      # DuckDB asks at each binding, which tells queries apart (K2).
+        self._snapshots.bind(self.source.table_id)      # DuckDB asks at each binding, which tells queries apart.
         return ArrowStream(self._declared, (), narrow_decimals=True).__arrow_c_schema__()
 
     def __arrow_c_stream__(self, requested_schema: object = None) -> object:
@@ -51,14 +51,14 @@ class DuckDbScan:
         return math.ceil(share * (self.source.estimate_rows() or 0)) or None
 
     def accepts(self, predicate: Any) -> bool:
-        return self._pushed_down(predicate).is_exact        # DuckDB does not apply an accepted filter again (K1).
+        return self._pushed_down(predicate).is_exact        # DuckDB does not apply an accepted filter again.
 
     def stream(self, columns: Sequence[int] | None, filters: Sequence[Any]) -> tuple[object, bool]:
         source = self.source
         wanted = self._declared.columns if columns is None else [self._declared.columns[index] for index in columns]
         names = [column.name for column in wanted if column is not _PLACEHOLDER]
         pushed = [self._pushed_down(node) for node in filters]
-        if not all(one.is_exact for one in pushed):     # DuckDB relies on us for these filters (K1).
+        if not all(one.is_exact for one in pushed):     # DuckDB relies on us for these filters.
             raise InvalidArgument("the table was altered while the query was planned", advice="run the query again")
         predicates = [predicate for one in pushed for predicate in one.predicates]
         schema = source.schema.project(names)
@@ -78,7 +78,7 @@ class DuckDbScan:
 
 
 class BindWatch:
-    """A table without rows that reports each bind (K2), for a source that cannot. It uses only Arrow's protocol."""
+    """A table without rows that reports each bind, for a source that cannot. It uses only Arrow's protocol."""
 
     def __init__(self, source: Source, snapshots: Snapshots) -> None:
         self._schema, self.table_id, self._snapshots = source.schema, source.table_id, snapshots

@@ -3,10 +3,10 @@
 It follows DuckDB's rules only where they are plain, and gives no result otherwise. It may assume that DuckDB accepts
 the query, because any other fails whatever is found here.
 
-F1  An input has a table only if each of its rows is one row of that table, and nothing else in the query reads the
-    table. That is the table itself, or a subquery or CTE that only filters it and picks columns.
-F2  A condition lists an input as reducible if the result stays the same without the rows of that input for which the
-    condition cannot hold. The preserved side of an outer join is not reducible by the join's own condition.
+- An input has a table only if each of its rows is one row of that table, and nothing else in the query reads the table.
+  That is the table itself, or a subquery or CTE that only filters it and picks columns.
+- A condition lists an input as reducible if the result stays the same without the rows of that input for which the
+  condition cannot hold. The preserved side of an outer join is not reducible by the join's own condition.
 """
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
@@ -18,7 +18,7 @@ from kudu_storage.query.syntax import Node, Query, conjuncts_of, has_only
 
 _JOIN_FIELDS: Final = ("left", "right", "condition", "using_columns", "join_type", "ref_type", "delim_flipped",
                        "is_implicit", "nearest_count", "nearest_order_type", "nearest_approx")
-# For the left and the right side: whether conditions above the join can reduce it, and whether its own can (F2).
+# For the left and the right side: whether conditions above the join can reduce it, and whether its own can.
 _JOIN_TYPES: Final = {"INNER": ((True, True), (True, True)), "LEFT": ((True, False), (False, True)),
                       "RIGHT": ((False, True), (True, False)), "SEMI": ((True, True), (False, True)),
                       "ANTI": ((True, False), (False, True))}
@@ -29,7 +29,7 @@ class Input:
     """A table, a subquery or another item of a FROM clause.
 
     Attributes:
-        table: Its table (F1), or None.
+        table: Its table, or None.
         columns: By folded name, the columns of Kudu's table that it shows, or None if its columns are unknown.
         filters: The conditions that a subquery has applied to the table's rows.
     """
@@ -69,7 +69,7 @@ class Names:
 
 
 class Conjunct(NamedTuple):
-    """One of the conditions that a WHERE or ON clause joins with AND, and the inputs that it can reduce (F2)."""
+    """One of the conditions that a WHERE or ON clause joins with AND, and the inputs that it can reduce."""
 
     node: Node
     names: Names

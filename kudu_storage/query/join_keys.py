@@ -3,11 +3,11 @@
 DuckDB does not give a Python source the keys of a join's other side. So that side is read once more beforehand, and its
 keys become an IN list or a range.
 
-J1  A key query reads one input of the join, with the conditions on that input alone. So it returns every key that can
-    match, and perhaps others.
-J2  It must give the same rows as that input does in the query. So it consists only of nodes and functions that are
-    known to be repeatable, and reads only Kudu's tables, at the query's snapshot, and the connection's own.
-J3  It has the names as the query wrote them. One that means something outside its input makes it fail, and is harmless.
+- A key query reads one input of the join, with the conditions on that input alone. So it returns every key that can
+  match, and perhaps others.
+- It must give the same rows as that input does in the query. So it consists only of nodes and functions that are known
+  to be repeatable, and reads only Kudu's tables, at the query's snapshot, and the connection's own.
+- It has the names as the query wrote them. One that means something outside its input makes it fail, and is harmless.
 """
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
@@ -93,7 +93,7 @@ class JoinKeys:
                 and self._names_read(node) is not None]
 
     def _names_read(self, tree: object) -> set[str] | None:
-        """Return the tables and CTEs that a tree reads, also through CTEs, or None unless it is repeatable (J2)."""
+        """Return the tables and CTEs that a tree reads, also through CTEs, or None unless it is repeatable."""
         names: set[str] = set()
         pending = [tree]
         while pending:

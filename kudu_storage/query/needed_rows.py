@@ -1,9 +1,9 @@
 """Finds which rows of a table a query needs, beyond the filters that DuckDB offers to a scan. Pure.
 
-N1  The query is not rewritten, and DuckDB still filters, sorts, limits and aggregates what it gets. A scan may return
-    any further rows, so a server that ignores a need gives the same result.
-N2  A limit or a ranking counts only rows that satisfy the WHERE clause, so the scan must apply all of it. A conjunct
-    that is not translated here is `unproven`, until DuckDB's plan shows that it leaves it to the scan.
+- The query is not rewritten, and DuckDB still filters, sorts, limits and aggregates what it gets. A scan may return any
+  further rows, so a server that ignores a need gives the same result.
+- A limit or a ranking counts only rows that satisfy the WHERE clause, so the scan must apply all of it. A conjunct that
+  is not translated here is `unproven`, until DuckDB's plan shows that it leaves it to the scan.
 """
 import re
 from collections.abc import Mapping, Sequence
@@ -135,7 +135,7 @@ def _is_nullable(schema: Schema, name: str) -> bool:
 
 
 def _add_filters(need: NeededRows, schema: Schema, conjuncts: Sequence[Conjunct], parameters: Parameters) -> bool:
-    """Add the conjuncts of a SELECT with one input to a need. Returns False if a scan cannot apply them all (N2)."""
+    """Add the conjuncts of a SELECT with one input to a need. Returns False if a scan cannot apply them all."""
     for node, names, [only] in conjuncts:
         pushed = push_down(schema, _Conditions(only, names, parameters).of(node), nan_is_greatest=True)
         need.predicates += pushed.predicates

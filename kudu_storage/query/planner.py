@@ -1,10 +1,10 @@
 """Works out, just before a query runs, which rows its scans can leave out (needed_rows.py, join_keys.py).
 
-P1  A need belongs to one use of a table in the query's text. So a query gets none if it names a view, a macro or
-    anything else that may read tables or replace a built-in function. query/snapshots.B4 guards against others.
-P2  Needs assume DuckDB's own dialect, sort order and collation. A query gets none while its connection has others.
-P3  A scan compares strings by their bytes. So the keys of a join are used only if their bound type has no collation.
-P4  A key query that fails must leave no trace. It would abort a transaction, so none runs within one.
+- A need belongs to one use of a table in the query's text. So a query gets none if it names a view, a macro or anything
+  else that may read tables or replace a built-in function. query/snapshots.py guards against others, by counting binds.
+- Needs assume DuckDB's own dialect, sort order and collation. A query gets none while its connection has others.
+- A scan compares strings by their bytes. So the keys of a join are used only if their bound type has no collation.
+- A key query that fails must leave no trace. It would abort a transaction, so none runs within one.
 """
 import datetime
 import functools
@@ -57,7 +57,7 @@ _RANGE_VALUES_PER_KEY_MAX: Final = 16
 _FRUITLESS_S = 60.0
 _KEY_TYPES: Final = re.compile("U?(?:TINYINT|SMALLINT|INTEGER|BIGINT)|VARCHAR|BLOB|DATE")
 _FILTERING_OPERATORS: Final = frozenset({"FILTER", "COLUMN_DATA_SCAN", "CHUNK_GET"})     # a long IN list becomes a join
-# The settings that change what a query's tree means, with the values that needs assume (P2).
+# The settings that change what a query's tree means, with the values that needs assume.
 _ASSUMED_SETTINGS: Final[dict[str, object]] = {
     "default_collation": "", "default_order": "ASCENDING", "default_null_order": "NULLS_LAST", "current_dialect": None,
     "dialect_compatibility_mode": "NONE", "active_grammar_extensions": [], "allow_parser_override_extension": "DEFAULT",
@@ -72,8 +72,8 @@ class Definitions:
     """What the statements on one database have defined, and the trees of its recent queries. It is thread-safe."""
 
     def __init__(self, root: Any) -> None:
-        self.opaque_names = {"query", "query_table"}        # P1; a name stays after DROP
-        self.may_have_settings = False    # Another dialect, order or collation rules out push-down (P2).
+        self.opaque_names = {"query", "query_table"}        # They may read tables. A name stays after DROP.
+        self.may_have_settings = False    # Another dialect, order or collation rules out push-down.
         self.outside_names: set[str] = set()        # of those that may have values of frames, files or parameters
         self.csv_reads: dict[str, list[FileRead]] = {}      # the files of views, macros and DuckDB's tables, by name
         self.relation_reads: WeakKeyDictionary[Any, list[FileRead]] = WeakKeyDictionary()    # and of relations
@@ -151,7 +151,7 @@ def _tree_of(root: Any, text: str) -> Node | None:
 
 
 def _text_of(root: Any, select_json: str) -> str | None:
-    """Return the text of a query's tree, or None if this version of DuckDB has other nodes (syntax.X1)."""
+    """Return the text of a query's tree, or None if this version of DuckDB has other nodes."""
     duckdb = import_duckdb()
     with root.cursor() as cursor:
         try:
@@ -178,7 +178,7 @@ class Planner:
 
     def prepare(self, text: str, values: object, tables: Mapping[str, Source]) -> None:
         """Tell the scans of the query that runs next what it needs. `tables` is by folded name."""
-        with suppress(RecursionError, LookupError):     # a tree that is too deep, or lacks a field (syntax.X1)
+        with suppress(RecursionError, LookupError):     # a tree that is too deep, or lacks a field
             if (query := self._query(text, tables)) is not None:
                 self._snapshots.expect(self._needs(query, text, values, tables), filtered_tables(query, tables))
                 return
@@ -203,7 +203,7 @@ class Planner:
                 run("SET SESSION explain_output = ?", [before])
 
     def _query(self, text: str, tables: Mapping[str, Source]) -> Query | None:
-        """Return the query's tree, if its text shows all that it does (P1)."""
+        """Return the query's tree, if its text shows all that it does."""
         definitions = self._definitions
         if not tables or len(text) > _TEXT_LENGTH_MAX:
             return None
@@ -231,7 +231,7 @@ class Planner:
         return needs
 
     def _has_assumed_settings(self) -> bool:
-        """P2. A version of DuckDB that lacks one of the settings returns no row."""
+        """Whether dialect, order and collation are DuckDB's own. A version that lacks a setting returns no row."""
         return (not self._definitions.may_have_settings
                 or self._result(_READ_SETTINGS, None, {})[1] == [tuple(_ASSUMED_SETTINGS.values())])
 
@@ -257,7 +257,7 @@ class Planner:
             name in tables or name in self._local_names or name in query.ctes for name in query.references)
 
     def _applies_no_filter(self, text: str, values: object) -> bool:
-        """Whether DuckDB's plan leaves all filters to the scans (needed_rows.N2)."""
+        """Whether DuckDB's plan leaves all filters to the scans."""
         _, plans = self._result(f"EXPLAIN (FORMAT JSON) {text}", values, {})
         operators = re.findall(r'"name": "(\w+)"', " ".join(str(row[-1]) for row in plans))
         return bool(operators) and _FILTERING_OPERATORS.isdisjoint(operators)
@@ -275,7 +275,7 @@ class Planner:
 
 
 def _keys(types: Sequence[Any], rows: Sequence[Any]) -> list[Any] | None:
-    """Return the distinct keys in the result of a key query, unless there are too many or of another type (P3)."""
+    """Return the distinct keys in the result of a key query, unless there are too many or of another type."""
     if (len(types) != 1 or not _KEY_TYPES.fullmatch(kind := str(types[0])) or len(rows) > JOIN_KEYS_MAX
             or (kind == "VARCHAR" and may_have_collation(types[0]))):
         return None

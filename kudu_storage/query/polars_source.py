@@ -1,15 +1,15 @@
 """A source as a polars LazyFrame, with projections, limits and filters pushed down.
 
-P1  A condition is pushed down only if it selects the same rows there. Polars filters the result again, so a condition
-    that is not understood costs only time.
-P2  Polars gets at least one frame, because older versions panic without one. If it asks for no columns, the frames
-    still have their number of rows; older versions need a column for that.
-P3  For sort().head(), some versions add a "dynamic predicate" that only their engine can evaluate. It is a hint about
-    rows that may be skipped, and is ignored.
-P4  Polars scans a frame once for each use in a query, and assumes that all scans return the same rows in one order.
-    It plans all uses on one thread before it starts any. So the uses that a thread plans share a snapshot until one
-    starts, and a table with several uses is read in key order.
-P5  Before version 2, polars may keep a plan and run it much later. There each use has its own snapshot, in key order.
+- A condition is pushed down only if it selects the same rows there. Polars filters the result again, so a condition
+  that is not understood costs only time.
+- Polars gets at least one frame, because older versions panic without one. If it asks for no columns, the frames still
+  have their number of rows; older versions need a column for that.
+- For sort().head(), some versions add a "dynamic predicate" that only their engine can evaluate. It is a hint about
+  rows that may be skipped, and is ignored.
+- Polars scans a frame once for each use in a query, and assumes that all scans return the same rows in one order. It
+  plans all uses on one thread before it starts any. So the uses that a thread plans share a snapshot until one starts,
+  and a table with several uses is read in key order.
+- Before version 2, polars may keep a plan and run it much later. There each use has its own snapshot, in key order.
 """
 import inspect
 import json
@@ -49,7 +49,7 @@ _BETWEEN: Final[dict[str, tuple[TestKind, TestKind]]] = {
 
 
 class _Plan:
-    """The uses of sources in one query (P4). Polars' plan owns it, so it ends with a plan that is not run."""
+    """The uses of sources in one query. Polars' plan owns it, so it ends with a plan that is not run."""
 
     def __init__(self) -> None:
         self.has_started = False
@@ -78,13 +78,13 @@ def lazy_frame(source: Source) -> Any:
         raise MissingExtra(f"scan_polars() needs polars 1.22 or newer, not {polars.__version__}",
                            advice="pip install --upgrade polars, or use to_polars()")
     schema = polars_frame(ScanResult(source.schema, [])).schema
-    if version < (2, 0):        # It may keep a plan, and run it much later (P5).
+    if version < (2, 0):        # It may keep a plan, and run it much later.
         return _scan(source, schema, lambda: None)
     return polars.LazyFrame(schema=schema).pipe_with_schema(lambda _frame, _schema: _planned_scan(source, schema))
 
 
 def _planned_scan(source: Source, schema: Any) -> Any:
-    """Return the frame for one use in the query that this thread is planning (P4)."""
+    """Return the frame for one use in the query that this thread is planning."""
     # Polars keeps the plan of collect_schema() but never runs it. Its uses would slow down the next query.
     if any(frame.f_code.co_name == "collect_schema" for frame, _ in islice(traceback.walk_stack(sys._getframe()), 5)):
         return _scan(source, schema, lambda: None)
@@ -100,7 +100,7 @@ def _planned_scan(source: Source, schema: Any) -> Any:
 
 
 def _scan(source: Source, schema: Any, start: Callable[[], ReadPoint | None]) -> Any:
-    """Return a frame. `start` gives each scan its snapshot, or None if the rest of its query is unknown (P5)."""
+    """Return a frame. `start` gives each scan its snapshot, or None if the rest of its query is unknown."""
     def read(columns: list[str] | None, condition: Any, row_count: int | None, _: int | None) -> Iterator[Any]:
         return _frames(source, columns, condition, row_count, start() or ReadPoint(None, [source.table_id]))
 
@@ -112,7 +112,7 @@ def _frames(source: Source, columns: list[str] | None, condition: Any, row_count
     conditions = [] if condition is None else _conjuncts(condition)
     names = source.schema.names
     if columns is not None:
-        if not columns and not _has_frames_without_columns():       # Older versions need a column to count rows (P2).
+        if not columns and not _has_frames_without_columns():       # Older versions need a column to count rows.
             columns = names[:1]
         names = list(dict.fromkeys([*columns, *(name for one in conditions for name in one.meta.root_names())]))
     # A limit counts the table's rows, whatever the condition says to them.
@@ -133,7 +133,7 @@ def _frames(source: Source, columns: list[str] | None, condition: Any, row_count
     for block in source.scan(names, predicates, row_count, at) if row_count != 0 else ():
         is_empty = False
         yield frame_of([block])
-    if is_empty:                        # Older versions panic without a frame (P2).
+    if is_empty:                        # Older versions panic without a frame.
         yield frame_of([])
 
 
@@ -152,7 +152,7 @@ def _tree_of(expression: Any) -> dict[str, Any]:
 
 
 def _conjuncts(condition: Any) -> list[Any]:
-    """The parts of a condition that must all hold, without the optimizer's hints (P3)."""
+    """The parts of a condition that must all hold, without the optimizer's hints."""
     tree = _tree_of(condition)
     if tree.get("BinaryExpr", {}).get("op") in ("And", "LogicalAnd"):
         return [part for operand in reversed(condition.meta.pop()) for part in _conjuncts(operand)]
@@ -160,7 +160,7 @@ def _conjuncts(condition: Any) -> list[Any]:
 
 
 def _understood(expression: Any) -> Condition:
-    """Translate one conjunct, or return None (P1)."""
+    """Translate one conjunct, or return None."""
     try:
         return _condition(expression, _tree_of(expression))
     except (TypeError, ValueError, LookupError, OverflowError, AttributeError, RecursionError):

@@ -1,9 +1,9 @@
 """Runs an INSERT, UPSERT, UPDATE or DELETE, or fills the table of a CREATE TABLE ... AS.
 
-O1  A write reads its rows with one query, so at one snapshot, which has none of the rows that it writes.
-O2  That query is bound once and run once, so its input may be a pipe. Its types are known only from its result.
-O3  A statement that reads the rows that it writes is checked (checked_writes.py). It runs again only if other writers
-    have changed them meanwhile.
+- A write reads its rows with one query, so at one snapshot, which has none of the rows that it writes.
+- That query is bound once and run once, so its input may be a pipe. Its types are known only from its result.
+- A statement that reads the rows that it writes is checked (checked_writes.py). It runs again only if other writers
+  have changed them meanwhile.
 """
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, nullcontext, suppress
@@ -144,13 +144,13 @@ class RowWriter:
     @contextmanager
     def _running(self, text: str, values: Mapping[str, object], stored: Collection[ColumnSchema] | None,
                  selected: str = "*", *, is_retry: bool = False) -> Iterator[Any]:
-        """Yield a `pyarrow.RecordBatchReader` of the query's result (O2). `stored` is None for a new table."""
+        """Yield a `pyarrow.RecordBatchReader` of the query's result. `stored` is None for a new table."""
         connection = self._connection
         has_numbers = stored is None or any(column.type.name not in _WITHOUT_NUMBERS for column in stored)
         with ExitStack() as stack:
             with nullcontext() if is_retry else _before_writing():
                 if may_be_rounded(self._statement, values):
-                    with suppress(RecursionError, LookupError):     # a tree is too deep, or lacks a field (syntax.X1)
+                    with suppress(RecursionError, LookupError):     # a tree is too deep, or lacks a field
                         text = with_exact_inputs(
                             text, connection._database.definitions.tree_of(text) or {}, cache(self._find_schema),
                             values, lambda tree: connection._unoptimized_plan(self._statement, tree, values))
@@ -172,7 +172,7 @@ class RowWriter:
         else:
             columns = matched_columns(parsed, query, self._schema(target), reader.schema.names)
             schema, batches = rows_of_query(reader, columns | read, {*range(query.key_count), *read}, converter)
-        # Cells that were read, and text with strings_as_binary, are copied whatever they are (rows/arrow_rows.A5).
+        # Cells that were read, and text with strings_as_binary, are copied whatever they are.
         for place, field in enumerate(schema):
             if field.name in converter.text_names and "binary" in str(field.type):
                 schema = schema.set(place, field.with_metadata({STORED_TYPE: "STRING"}))

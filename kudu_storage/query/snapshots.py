@@ -1,13 +1,13 @@
 """Tells when one query of DuckDB ends and the next begins, so that each has one snapshot of its own.
 
-B1  DuckDB binds all tables of a query, which asks for their schemas, before it opens a stream, and it binds them again
-    for every run. Unless more is known, a bind therefore begins a new snapshot.
-B2  A call can bind more often: PIVOT first runs a query for the names of its columns. All streams that one call opens
-    read the same snapshot.
-B3  A call can bind without running, to make a relation, while an earlier query is still being fetched. That query keeps
-    its snapshot.
-B4  DuckDB binds a table once for each of its uses, and a stream does not say which it serves. So the streams of a table
-    learn what the query needs of it from its first bind until its second.
+- DuckDB binds all tables of a query, which asks for their schemas, before it opens a stream, and it binds them again
+  for every run. Unless more is known, a bind therefore begins a new snapshot.
+- A call can bind more often: PIVOT first runs a query for the names of its columns. All streams that one call opens
+  read the same snapshot.
+- A call can bind without running, to make a relation, while an earlier query is still being fetched. That query keeps
+  its snapshot.
+- DuckDB binds a table once for each of its uses, and a stream does not say which it serves. So the streams of a table
+  learn what the query needs of it from its first bind until its second.
 """
 import threading
 from collections.abc import Callable, Collection
@@ -59,7 +59,7 @@ class Snapshots:
         return self._call is not None
 
     def expect(self, needs: dict[str, NeededRows], filtered: Collection[str] = ()) -> None:
-        """Within a call, record what its next query needs of its tables (B4) and which it filters, by their IDs."""
+        """Within a call, record what its next query needs of its tables and which it filters, by their IDs."""
         assert self._call is not None
         self._call.unbound_needs, self._call.at.needs, self._call.filtered = needs, {}, filtered
         if self.evaluation is not None:
@@ -70,7 +70,7 @@ class Snapshots:
         return (call := self._call) is not None and table_id in call.filtered
 
     def bind(self, table_id: str = "") -> None:
-        """Record that DuckDB binds a table (B1). It does so on the caller's thread."""
+        """Record that DuckDB binds a table. It does so on the caller's thread."""
         if self.evaluation is not None:
             self.evaluation.use_count += table_id == self.evaluation.table_id
         if (call := self._call) is not None and call.thread_id == threading.get_ident():
@@ -88,7 +88,7 @@ class Snapshots:
         return self._current
 
     def call(self, function: Callable[[], Any], lazy_type: type) -> Any:
-        """Call into DuckDB (B2). Unless the result is a `lazy_type`, it may open further streams afterwards (B3)."""
+        """Call into DuckDB. Unless the result is a `lazy_type`, it may open further streams afterwards."""
         if self._call is not None:
             return function()
         try:

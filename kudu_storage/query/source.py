@@ -1,10 +1,10 @@
 """The scan interface between query engines and whatever holds rows: a cluster's table, a tablet, a server's files.
 
-Q1  A scan returns exactly the rows that satisfy all of its predicates. NULL and NaN satisfy no comparison.
-Q2  All scans that are given the same Moment read the same snapshot.
-Q3  A scan may be started in one thread and continued in others, one at a time. Dropping it releases what it holds.
-Q4  Rows come in any order, unless the ReadPoint lists the table as ordered. Then they come tablet by tablet in key
-    order, which depends neither on the projection, nor on the replica, nor on flushes and compactions.
+- A scan returns exactly the rows that satisfy all of its predicates. NULL and NaN satisfy no comparison.
+- All scans that are given the same Moment read the same snapshot.
+- A scan may be started in one thread and continued in others, one at a time. Dropping it releases what it holds.
+- Rows come in any order, unless the ReadPoint lists the table as ordered. Then they come tablet by tablet in key order,
+  which depends neither on the projection, nor on the replica, nor on flushes and compactions.
 """
 from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass, field
@@ -60,7 +60,7 @@ class ReadPoint:
                  shared: Moment | None = None, evaluation: Evaluation | None = None) -> None:
         self.moment = evaluation.moment if evaluation else shared or Moment(timestamp)
         self.evaluation = evaluation    # if the query is that of a write
-        self.ordered = ordered          # the IDs of the tables whose rows the query matches by position (Q4)
+        self.ordered = ordered          # the IDs of the tables whose rows the query matches by position
         self.needs: dict[str, NeededRows] = {}      # by table ID; a table without an entry is needed whole
         self.lock = self.moment.lock
 
@@ -93,7 +93,7 @@ class Source(Protocol):
 
     def scan(self, columns: Sequence[str], predicates: Sequence[Predicate], limit: int | None,
              at: ReadPoint) -> Iterator[ColumnBlock]:
-        """Yield the matching rows (Q4). Without columns, the blocks only count rows. A limit is positive."""
+        """Yield the matching rows. Without columns, the blocks only count rows. A limit is positive."""
 
     def scan_ranked(self, columns: Sequence[str], predicates: Sequence[Predicate], rankings: Sequence[Ranking],
                     at: ReadPoint) -> Iterator[ColumnBlock]:

@@ -1,7 +1,7 @@
 """Reads the syntax tree that DuckDB's `json_serialize_sql()` gives for a query. Pure.
 
-X1  The tree is not a stable interface. So each reader lists the kinds of nodes and the fields that it knows, and takes
-    any other node for one about which nothing is known. A new version of DuckDB can then cost time, but no rows.
+The tree is not a stable interface. So each reader lists the kinds of nodes and the fields that it knows, and takes any
+other node for one about which nothing is known. A new version of DuckDB can then cost time, but no rows.
 """
 import re
 from collections import Counter
@@ -68,7 +68,7 @@ def nodes_in(tree: object) -> Iterator[Node]:
 
 
 def has_only(node: Node, *fields: str) -> bool:
-    """Whether a node has no other fields than these (X1)."""
+    """Whether a node has no other fields than these."""
     return all(name in fields or name in _ALWAYS_KNOWN for name in node)
 
 

@@ -1,7 +1,7 @@
 """Decides which of a catalog's tables the names in a connection's statements mean. Pure.
 
-N1  DuckDB ignores case, so it can know only one of the tables whose names differ only in case. A connection keeps the
-    first that a statement spells exactly, because its relations and stored queries look the name up again in each run.
+DuckDB ignores case, so it can know only one of the tables whose names differ only in case. A connection keeps the first
+that a statement spells exactly, because its relations and stored queries look the name up again in each run.
 """
 from collections.abc import Sequence, Set
 from typing import Final
@@ -22,7 +22,7 @@ _STORING_WORDS: Final = frozenset({"view", "macro", "function", "prepare"})
 class TableNames:
     """The names of one connection. `stored` is shared by the connections of a database.
 
-    Both `stored` and `_used` map a folded name to a table: one that a stored query may read, or that was used (N1).
+    Both `stored` and `_used` map a folded name to a table: one that a stored query may read, or that was used.
     """
 
     def __init__(self, stored: dict[str, str]) -> None:

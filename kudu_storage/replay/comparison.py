@@ -1,12 +1,12 @@
 """Compares the rows of a tablet's replicas, from the directories of their stopped servers. Read-only.
 
-M1  Rows are compared as of the last operation that all replicas have applied. A replica that ends there shows all its
-    rows; the others show a snapshot. If it has a COMMIT_WAIT write whose timestamp is ahead of later operations, no
-    snapshot matches its state, and all replicas show the last snapshot that it has complete.
-M2  A group that was stopped under load can have a replica whose log holds operations that another has applied, but that
-    it does not know to be committed. They are applied to it too, because the others may have no earlier snapshot.
-M3  A replica with any problem is not compared, because its missing rows would look like differences. The others are.
-M4  Columns that differ between the replicas are reported, and the rows are compared without them.
+- Rows are compared as of the last operation that all replicas have applied. A replica that ends there shows all its
+  rows; the others show a snapshot. If it has a COMMIT_WAIT write whose timestamp is ahead of later operations, no
+  snapshot matches its state, and all replicas show the last snapshot that it has complete.
+- A group that was stopped under load can have a replica whose log holds operations that another has applied, but that
+  it does not know to be committed. They are applied to it too, because the others may have no earlier snapshot.
+- A replica with any problem is not compared, because its missing rows would look like differences. The others are.
+- Columns that differ between the replicas are reported, and the rows are compared without them.
 """
 import os
 from collections.abc import Callable, Iterator, Sequence
@@ -51,7 +51,7 @@ class ComparedReplica:
         trouble: Why its rows are not compared, or None if they are.
         applied, timestamp: The last operation applied in order, and its hybrid time.
         is_complete: Whether it has applied nothing after that.
-        awaiting: The number of operations up to there that lack a COMMIT which another replica has (M2).
+        awaiting: The number of operations up to there that lack a COMMIT which another replica has.
         rows, checksum: The row count and checksum at the snapshot, over the compared columns.
         clean_timestamp: No operation after `applied` is at or below this hybrid time.
     """
@@ -69,7 +69,7 @@ class ComparedReplica:
 
     @property
     def has_future_write(self) -> bool:
-        """Whether it holds an operation that may have a later timestamp than the next ones in the log (M1)."""
+        """Whether it holds an operation that may have a later timestamp than the next ones in the log."""
         return max(self.timestamp, newest_flushed(_tablet(self).rowsets)) > self.clean_timestamp
 
 
@@ -122,7 +122,7 @@ def compare_replicas(places: Sequence[str | os.PathLike[str]], tablet_id: str | 
         places: Two or more directories, as for replay(). A server's data directories are found inside its directory;
             those elsewhere follow after commas: "wal,data1,data2".
         tablet_id: Required if the directories have several tablets in common.
-        at: A hybrid time; only operations below it are compared. Defaults to the last commonly applied operation (M1).
+        at: A hybrid time; only operations below it are compared. Defaults to the last commonly applied operation.
         history_seconds: As for replay().
         reading: Returns the Progress for reading the replica in a place.
         comparing: Called periodically with the number of rows compared.
@@ -243,7 +243,7 @@ class _Reader:
         self._report = report
 
     def catch_up(self, newest: ComparedReplica) -> None:
-        """Apply the logged operations up to the last one that the newest replica has applied (M2)."""
+        """Apply the logged operations up to the last one that the newest replica has applied."""
         replica, report = self._replica, self._report
         behind = newest.applied.index - replica.applied.index
         if replica.trouble is not None or report is None or self._files is None or behind <= 0 \

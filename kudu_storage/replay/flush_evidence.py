@@ -15,7 +15,7 @@ from kudu_storage.replay.rowsets_on_disk import age_of_history, history_of, is_f
 
 
 def outdated_superblocks(roots: ServerRoots) -> Iterator[str]:
-    """Describe each superblock that is older than its log (superblock_age.A2), or of which that cannot be found out."""
+    """Describe each superblock that is older than its log (superblock_age.py), or of which that cannot be found out."""
     for files in roots.tablets():
         if files.superblock_path is not None and files.log_dir is not None:
             try:

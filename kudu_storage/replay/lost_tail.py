@@ -1,8 +1,8 @@
 """Whether a power loss took the end of a log whose operations had been flushed already. Reads no file.
 
 Bootstrap decides what is flushed by the store ids in each COMMIT, and applies every operation that has no COMMIT. That
-is right as long as the log holds the COMMITs of all flushed stores (internals/tablet.C2). This package syncs the log
-before each superblock. Kudu does not by default, so a directory that Kudu wrote can break the rule.
+is right as long as the log holds the COMMITs of all flushed stores (docs/internals/tablet.md). This package syncs the
+log before each superblock. Kudu does not by default, so a directory that Kudu wrote can break the rule.
 
 A rowset that holds a later timestamp than the log does not prove that. Timestamps are not ordered by index: a
 COMMIT_WAIT write is ahead of the writes that follow it, and its log segment may have been garbage-collected.

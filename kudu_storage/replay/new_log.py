@@ -1,10 +1,10 @@
 """Rebuilds a log of plain entries, as of any time, from a backup and the segments that continue it.
 
-G1  The new log has the same id, indexes and timestamps.
-G2  Its consumers are at their positions in the backup, or at the log's end if that is earlier. So they get the entries
-    since the backup again, and miss none. A surviving directory adds those that were created or moved back since.
-    Their positions count only up to its later truncations, after which the indexes stand for other entries.
-G3  Encrypted segments are written under new file keys (files/encryption.E1) and one server key, whichever they had.
+- The new log has the same id, indexes and timestamps.
+- Its consumers are at their positions in the backup, or at the log's end if that is earlier. So they get the entries
+  since the backup again, and miss none. A surviving directory adds those that were created or moved back since. Their
+  positions count only up to its later truncations, after which the indexes stand for other entries.
+- Encrypted segments are written under new file keys and one server key, whichever they had.
 """
 import contextlib
 import os
@@ -106,7 +106,7 @@ def rebuild_log(backup: Path, segments: Sequence[SegmentFile], out: OutputDirect
 
 
 def write_empty_log(backup: Path, out: OutputDirectory, key: WrappedKey | None, surviving: Path | None) -> None:
-    """Durably write a log without entries in `out`, with the consumers of a backup (G2). It gets a new id."""
+    """Durably write a log without entries in `out`, with the consumers of a backup. It gets a new id."""
     staging = _begin(out, key)
     for name in _positions(backup, surviving):
         NumberFile(consumer_path(staging, name)).write(1, Disk())
@@ -122,7 +122,7 @@ def _begin(out: OutputDirectory, key: WrappedKey | None) -> str:
 
 
 def _positions(backup: Path, surviving: Path | None) -> dict[str, int]:
-    """G2. A corrupt or unreadable file has the position 0, which stands for the first entry."""
+    """Return the consumers' positions. A corrupt or unreadable file gives 0, which stands for the first entry."""
     positions = {name: file.number for name, file in consumer_files(str(backup)).items()}
     for name in consumer_names(str(surviving)) if surviving else ():
         position = 0
@@ -137,7 +137,7 @@ def _positions(backup: Path, surviving: Path | None) -> dict[str, int]:
 
 
 def _move_back(log: Log, names: set[str], surviving: Path) -> None:
-    """Move these consumers back to before the surviving log's truncations, after which indexes differ (G2)."""
+    """Move these consumers back to before the surviving log's truncations, after which indexes differ."""
     if not names:
         return
     end = log.get(log.last.index).timestamp

@@ -1,12 +1,12 @@
 """Rebuilds a replica's rows, or those of an earlier time, as a new tablet. Segments back to operation 1 are enough.
 
-I1  The tablet has a new tablet id and table id, and is its own only voter. A replica whose term and vote are lost, or
-    that lacks later operations, could break Raft's guarantees in its old group, so it must not be able to join it.
-I2  Every version of every row is kept. With `at`, later writes and schema changes are not replayed at all. If the
-    flushed stores already hold some, the tablet gets the snapshot of that time, and its history begins there.
-I3  Its log begins with operation 2, so that no later replay mistakes that log for the whole history.
-I4  What the files do not record gets a default, and `unknown` says so.
-    rebuild.B1, rebuild.B4, rebuild.B5, rebuild.B6 and rebuild.B7 hold.
+- The tablet has a new tablet id and table id, and is its own only voter. A replica whose term and vote are lost, or
+  that lacks later operations, could break Raft's guarantees in its old group, so it must not be able to join it.
+- Every version of every row is kept. With `at`, later writes and schema changes are not replayed at all. If the flushed
+  stores already hold some, the tablet gets the snapshot of that time, and its history begins there.
+- Its log begins with operation 2, so that no later replay mistakes that log for the whole history.
+- What the files do not record gets a default, and `unknown` says so. The rules of rebuild.py hold too, except those
+  about the rows' versions and the new log.
 """
 import os
 import secrets
@@ -48,7 +48,7 @@ from kudu_storage.tablet.stores.auto_increment import store_counter, stored_coun
 from kudu_storage.tablet.stores.history import HISTORY_SECONDS_DEFAULT
 from kudu_storage.tablet.stores.superblock_extras import store_history
 
-_FIRST: Final = OpId(1, 2)      # No replay can mistake such a log for the whole history (I3).
+_FIRST: Final = OpId(1, 2)      # No replay can mistake such a log for the whole history.
 
 
 @dataclass(frozen=True, slots=True)
@@ -118,7 +118,7 @@ def write_new_tablet(files: TabletFiles, found: SettledRows, out: str | os.PathL
     check_table_name(name)
     if not (has_columns := has_columns_of(found, options.continuation)):
         require_no_backup(files, options.continuation)
-    # The history of rowsets cannot be cut short, so a time within it is written as a snapshot (I2).
+    # The history of rowsets cannot be cut short, so a time within it is written as a snapshot.
     cut_at = report.at if report.at is not None and report.at <= newest_flushed(found.rows.rowsets) else None
     superblock = from_message(_superblock(found, name, table_id or secrets.token_hex(16), cut_at))
     uuid = _server_in(server_roots(out), superblock)

@@ -1,11 +1,11 @@
 """The directory into which tablets or a log are rebuilt. Does blocking I/O.
 
-O1  All is written and verified in a staged directory. So a killed rebuild leaves nothing that opens, and the next one
-    removes what it has left.
-O2  Tablets that join an existing file system are written in place. Their ids are recorded first, so that the next
-    rebuild removes those that did not get a superblock (rebuild.B5).
-O3  No new file has more readers than the source. What root writes belongs to the owner of the directory, or else to
-    that of the source, or else to the service whose directory is the parent.
+- All is written and verified in a staged directory. So a killed rebuild leaves nothing that opens, and the next one
+  removes what it has left.
+- Tablets that join an existing file system are written in place. Their ids are recorded first, so that the next rebuild
+  removes those that did not get a superblock.
+- No new file has more readers than the source. What root writes belongs to the owner of the directory, or else to that
+  of the source, or else to the service whose directory is the parent.
 """
 import contextlib
 import os
@@ -97,13 +97,13 @@ class OutputDirectory:
                 remove_rebuilt(self.root, tablet_id)
 
     def note_tablet(self, tablet_id: str) -> None:
-        """Record a tablet before its first file is written (O2)."""
+        """Record a tablet before its first file is written."""
         if self.is_in_place and not exists(record := os.path.join(self._staged.new, tablet_id)):
             self._staged.write_file(record, b"", self._allowed.file)
             self._staged.disk.sync_dir(self._staged.new)
 
     def set_permissions(self) -> None:
-        """Apply O3. A directory that exists keeps its own permissions, so its entries must keep others out."""
+        """Let no more users read the output than the source. An existing directory's entries must keep others out."""
         directory, file = self._allowed
         for path in _tree(self.root):
             if path not in self._earlier:

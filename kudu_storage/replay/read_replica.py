@@ -1,11 +1,11 @@
 """Replays a replica's log, alone or on top of its rowsets. The completeness check and the shown rows build on the
 result.
 
-L1  What is applied is a prefix of the log. After the first untrusted entry, entries are only counted.
-L2  With the data directories, the rows are the flushed ones plus the log's later changes. If the log cannot be trusted
-    to its end, they are shown as of the last operation before the problem, so no row is newer than the others. If a
-    flushed store is corrupt, no row is shown.
-L3  A log that merely ends early, as after a power loss, is trusted. The rows are those that a starting server has.
+- What is applied is a prefix of the log. After the first untrusted entry, entries are only counted.
+- With the data directories, the rows are the flushed ones plus the log's later changes. If the log cannot be trusted to
+  its end, they are shown as of the last operation before the problem, so no row is newer than the others. If a flushed
+  store is corrupt, no row is shown.
+- A log that merely ends early, as after a power loss, is trusted. The rows are those that a starting server has.
 """
 from collections.abc import Sequence
 from functools import partial
@@ -43,7 +43,7 @@ class ReadReplica:
     """A replica after its log was read. Operations with a COMMIT are applied in order; the others wait.
 
     `rowsets` are the flushed rowsets in the superblock's order, or None if the rows come from the log alone. `live`
-    tells which of their rows are live. With a `spill`, their changes are in its copies of them (spill.T1).
+    tells which of their rows are live. With a `spill`, their changes are in its copies of them (spill.py).
     """
 
     superblock: Superblock | None
@@ -108,7 +108,7 @@ class ReadReplica:
         report.ops_by_type = {enum_name("kudu.consensus.OperationType", t): n for t, n in tally.ops_by_type.items()}
         report.pending = [str(OpId(term, index)) for term, index, _, committed, _, _ in replayer.window.places()
                           if not committed]
-        # After a problem, the rows are those of the last operation that had a COMMIT (L2).
+        # After a problem, the rows are those of the last operation that had a COMMIT.
         report.pending_applied = include_pending and bool(report.pending) and replayer.problem is None
         report.unfinished_transactions = {txn_id: "COMMIT_IN_PROGRESS" if began else "OPEN"
                                           for txn_id, began in self.driver.transactions.unfinished().items()}
@@ -149,7 +149,7 @@ def read_replica(log: FoundLog, superblock: Superblock | None, rowsets: Sequence
                         stores=None if rowsets is None else spill.take_over(rowsets, stores) if spill
                         else RowStores(stores), before_search=partial(_note_deaths, rowsets or (), live))
     if rowsets is not None:
-        # A later change that is marked as flushed shows that the superblock is stale (superblock_age.A3).
+        # A later change that is marked as flushed shows that the superblock is stale.
         replayer.named.flushed_until = newest_flushed(rowsets)
         if log.backup_index:
             replayer.named.backup_index = log.backup_index
@@ -160,19 +160,19 @@ def read_replica(log: FoundLog, superblock: Superblock | None, rowsets: Sequence
     def after_chunk(chunk: BatchChunk) -> None:
         if observe is not None:
             observe(chunk)
-        # A log that lacks its beginning must remember the rows that it knows to be deleted (judge.J3).
+        # A log that lacks its beginning must remember the rows that it knows to be deleted.
         if spill is not None and (rowsets is not None or replayer.starts_at == 1):
             spill.keep_budget(replayer, schemas.layout)
 
     if log.begins_unread and rowsets is not None:
-        replayer.stop()         # Changes after a gap would make some rows newer than the others (L2).
+        replayer.stop()         # Changes after a gap would make some rows newer than the others.
     for segment in read_log(driver, log, progress, after_chunk):
         report.segments.append(segment.report)
         report.segment_ops.append(segment.ops)
     read = ReadReplica(superblock, log, driver, spill.rows if spill else rows, rowsets, live, report, spill)
     if rowsets is not None:
         if log.goes_on_unread:
-            replayer.stop()     # The rows are shown as of the last operation that was read (L2).
+            replayer.stop()     # The rows are shown as of the last operation that was read.
         replayer.has_lost_commits = superblock is not None and has_lost_commits(replayer, superblock, rowsets)
         if replayer.has_lost_commits:
             _check_reaches_rowsets(read, newest_flushed(rowsets))
@@ -190,7 +190,7 @@ def _check_reaches_rowsets(read: ReadReplica, flushed: int) -> None:
 
     A server writes the log up to a store's last operation before it records the store as flushed, but syncs it only if
     configured to. So a power loss can cut the log's end and keep what was flushed from it. The rows are then those that
-    a restarted server would serve (L3). If segments are unreadable or untrustworthy, the rows stay as they were (L2).
+    a restarted server would serve. If segments are unreadable or untrustworthy, the rows stay as they were.
     """
     last = read.replayer.tally.last_timestamp
     if 0 < last < flushed:

@@ -3,17 +3,17 @@
 It serves a replica that has lost its data blocks but whose log goes back to the first operation, and one that should
 shed orphaned blocks, a long log or many small rowsets.
 
-B1  Only a complete history is written. The first problem that intact, unmodified files cannot have is raised instead; a
-    torn tail, which a crash leaves, is dropped. No file of the replica is written until everything has been read.
-B2  Every version of every row is kept, so snapshots show the same rows in both replicas.
-B3  The new log begins with a NO_OP that has the id of the last applied operation, because peers compare ids. Operations
-    without a COMMIT follow unchanged, since only a leader can decide them. A COMMIT that waits for an earlier
-    operation's refers to the old replica's stores and cannot be carried over, so it is an error.
-B4  The new stores' ids exceed all those in the old files, as internals/tablet.C4 requires.
-B5  A server finds a tablet by its superblock, which is written last, so an earlier crash leaves no tablet.
-B6  The output is read back and compared with a replay of the source, by a hash of the rows. If the log goes back to
-    operation 1, it is also compared with a replay of the log alone, which assumes nothing about what was flushed.
-B7  Each replay keeps to the memory budget, however long the log is (spill.py).
+- Only a complete history is written. The first problem that intact, unmodified files cannot have is raised instead; a
+  torn tail, which a crash leaves, is dropped. No file of the replica is written until everything has been read.
+- Every version of every row is kept, so snapshots show the same rows in both replicas.
+- The new log begins with a NO_OP that has the id of the last applied operation, because peers compare ids. Operations
+  without a COMMIT follow unchanged, since only a leader can decide them. A COMMIT that waits for an earlier operation's
+  refers to the old replica's stores and cannot be carried over, so it is an error.
+- The new stores' ids exceed all those in the old files, or an old COMMIT would be mistaken for one into a new store.
+- A server finds a tablet by its superblock, which is written last, so an earlier crash leaves no tablet.
+- The output is read back and compared with a replay of the source, by a hash of the rows. If the log goes back to
+  operation 1, it is also compared with a replay of the log alone, which assumes nothing about what was flushed.
+- Each replay keeps to the memory budget, however long the log is (spill.py).
 """
 import contextlib
 import itertools
@@ -100,7 +100,7 @@ class Writing:
     scratch_parent: Path | None = None
 
     def scratch(self) -> contextlib.AbstractContextManager[ScratchSpace]:
-        """Return the space for a replay's rows, which is freed at the end of the block (B7)."""
+        """Return the space for a replay's rows, which is freed at the end of the block."""
         return contextlib.closing(ScratchSpace(self.scratch_parent, self.key))
 
     @classmethod
@@ -179,7 +179,7 @@ def rebuild_checked(files: TabletFiles, out: str | os.PathLike[str], expected: R
 
 
 def check_against_log(files: TabletFiles, expected: RowDigest, options: ReplayOptions, writing: Writing) -> None:
-    """Raise Contradiction if the log has all operations, and gives other rows by itself (B6)."""
+    """Raise Contradiction if the log has all operations, and gives other rows by itself."""
     if not starts_at_first_operation(files, options.continuation):
         return
     with writing.scratch() as scratch:
@@ -221,7 +221,7 @@ def _trouble_with(done: Rebuilt, expected: RowDigest, writing: Writing) -> str |
 
 
 def remove_rebuilt(out: str | os.PathLike[str], tablet_id: str) -> None:
-    """Remove a replica that was just written, as far as the disk allows. Its superblock goes first (B5)."""
+    """Remove a replica that was just written, as far as the disk allows. Its superblock goes first."""
     roots = server_roots(out)
     block_ids = []
     with contextlib.suppress(KuduStorageError):
@@ -274,7 +274,7 @@ class _Source:
         return message
 
     def check(self, recovered: RecoveredRows) -> None:
-        """Raise if the new log could not represent the source's state (B3)."""
+        """Raise if the new log could not represent the source's state."""
         path, advice = str(self.files.wal_dir), "start a server on the replica once"
         lost = next((problem for problem in recovered.report.problems if problem.kind == "lost_tail"), None)
         if lost is not None:
@@ -362,7 +362,7 @@ def _remove_superblock(roots: ServerRoots, tablet_id: str) -> None:
 # -- writing -----------------------------------------------------------------------------------------------------------
 def _write_rowsets(source: Superblock, recovered: RecoveredRows, new: BlockManager, writing: Writing,
                    snapshot: RowFeed | None) -> tuple[list[WrittenRowSet], tuple[int, ...]]:
-    """Rewrite each rowset with the deltas from its files and the log, then write the in-memory rows (B2)."""
+    """Rewrite each rowset with the deltas from its files and the log, then write the in-memory rows."""
     first_id, counts = _first_rowset_id(source, recovered), itertools.count()
 
     def take_id() -> int:
@@ -391,7 +391,7 @@ def _first_rowset_id(source: Superblock, recovered: RecoveredRows) -> int:
 
 
 def _begin_log(roots: ServerRoots, tablet_id: str, recovered: RecoveredRows, disk: Disk) -> OpId:
-    """Create the new replica's log (B3), which is empty if nothing was applied. Returns the last applied OpId."""
+    """Create the new replica's log, which is empty if nothing was applied. Returns the last applied OpId."""
     first = recovered.applied
     directory = roots.wal_root / WALS / tablet_id
     disk.make_dir(str(directory))

@@ -281,7 +281,7 @@ def other_logs_note(archive: Archive, tablets: Sequence[TabletFiles]) -> str | N
 def require_keys(files: TabletFiles, provider: KeyProvider | None) -> None:
     """Raise unless the keys that are offered open the source. `provider` is the one that must open the output.
 
-    A key that this process has unwrapped before does not count (files/server_keys.Y2).
+    A key that this process has unwrapped before does not count.
     """
     directory = files.log_dir or files.wal_dir
     try:

@@ -56,7 +56,7 @@ class RecoveredRows:
     """Recovered rows that will be written to.
 
     `rows` has the inserts that the rowsets lack. `rowsets` are in the superblock's order, with their unflushed changes
-    in their `memory`. With a `spill`, which only a rebuild has, its rowsets take their place (spill.T1).
+    in their `memory`. With a `spill`, which only a rebuild has, its rowsets take their place (spill.py).
     """
 
     rows: MemRowSet

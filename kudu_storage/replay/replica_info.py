@@ -2,10 +2,10 @@
 
 It reads the superblock, the rowsets' footers and keys, and the entire log, and writes nothing.
 
-I1  The anchors are the stores that the log's COMMITs refer to and the superblock does not record as flushed
-    (internals/tablet.C3). A server that starts on these files replays them into memory.
-I2  In-memory sizes are those of the requests that made the changes. A running server needs somewhat more.
-I3  Anything unreadable becomes a problem in the result, and the rest is still reported.
+- The anchors are the stores that the log's COMMITs refer to and the superblock does not record as flushed. A server
+  that starts on these files replays them into memory.
+- In-memory sizes are those of the requests that made the changes. A running server needs somewhat more.
+- Anything unreadable becomes a problem in the result, and the rest is still reported.
 """
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field

@@ -1,7 +1,7 @@
 """Finds the first difference between tables that should be equal, by comparing streams of rows in key order.
 
-D1  Native code compares equal rows a batch at a time. Each stream holds one batch, whatever the table's size.
-D2  Cells are compared, not checksums: checksums are summed, so two changes could cancel out.
+- Native code compares equal rows a batch at a time. Each stream holds one batch, whatever the table's size.
+- Cells are compared, not checksums: checksums are summed, so two changes could cancel out.
 
 May not touch: files, except through the streams.
 """

@@ -1,7 +1,7 @@
 """Decides which rows of a replayed replica can be shown, and as of when, and returns them as a readable tablet.
 
-S1  Rows are shown only as far as the log alone proves them (judge.J3, schema_evidence.E3).
-S2  If rowsets may hold later operations, rows are shown as of the last operation before a problem (read_replica.L2).
+- Rows are shown only as far as the log alone proves them (judge.pyx, schema_evidence.py).
+- If rowsets may hold later operations, rows are shown as of the last operation before a problem.
 """
 import time
 from collections.abc import Sequence
@@ -40,7 +40,7 @@ def shown_rows(read: ReadReplica, files: TabletFiles, blocks: BlockManager | Non
     if read.rowsets is None or read.superblock is None:
         return ReplayedTablet(files.tablet_id, read.rows, read.schemas.layout, at=at, visible_below=visible_below,
                               rowsets=read.rowsets_to_scan)
-    if read.replayer.problem is not None:           # The rowsets may hold operations from after the problem (S2).
+    if read.replayer.problem is not None:           # The rowsets may hold operations from after the problem.
         bound = read.replayer.applied_timestamp + 1 if read.replayer.applied_timestamp else 0
         visible_below = bound if visible_below is None else min(bound, visible_below)
     return _with_rowsets(read, read.superblock, read.rowsets, files, blocks, at, visible_below, history_seconds,

@@ -1,11 +1,11 @@
 """Keeps the replay of a rebuild within the memory budget, by flushing its stores to temporary blocks between chunks.
 
-T1  The source's rowsets stay as its superblock lists them, because they tell what was flushed. Their copies here get
-    the log's changes, first in memory and then as further REDO files.
-T2  A full MemRowSet becomes a rowset that no COMMIT knows (applier.A9). Every version of every row is kept.
-T3  Files and overlapping rowsets are merged in tiers. So the number that a scan or a lookup reads together, and the
-    times that a row is written, both grow only with the logarithm of the log's length.
-T4  Nothing is synced, and no superblock lists these blocks. They are encrypted if the source is.
+- The source's rowsets stay as its superblock lists them, because they tell what was flushed. Their copies here get the
+  log's changes, first in memory and then as further REDO files.
+- A full MemRowSet becomes a rowset that no COMMIT knows (applier.pyx). Every version of every row is kept.
+- Files and overlapping rowsets are merged in tiers. So the number that a scan or a lookup reads together, and the times
+  that a row is written, both grow only with the logarithm of the log's length.
+- Nothing is synced, and no superblock lists these blocks. They are encrypted if the source is.
 
 Does blocking I/O. Not thread-safe.
 """
@@ -119,7 +119,7 @@ class _Held:
 
     rowset: DiskRowSet
     store: RowStore
-    original: DiskRowSet | None = None      # the source's (T1)
+    original: DiskRowSet | None = None      # the source's
     tier: int = 0
     redo_tiers: list[int] = field(default_factory=list)     # of its last REDO files, which are temporary
 
@@ -148,7 +148,7 @@ class Spill:
         return [held.rowset for held in (*self._flushed, *self._spilled)]
 
     def take_over(self, rowsets: Sequence[DiskRowSet], stores: Sequence[RowStore]) -> RowStores:
-        """Return the stores that get the changes of the source's rowsets in place of these (T1)."""
+        """Return the stores that get the changes of the source's rowsets in place of these."""
         self._flushed = [_Held(rowset, store, rowset) for rowset, store in zip(rowsets, stores, strict=True)]
         self.blocks.source_id_max = max((reference.block_id for rowset in rowsets
                                          for reference in rowset_blocks(rowset.message)), default=0)
@@ -215,7 +215,7 @@ class Spill:
         held.renew(message, self.blocks)
 
     def _to_merge(self) -> list[_Held]:
-        """Return the newest rowset and those of its tier that overlap it, if they are enough for a merge (T3)."""
+        """Return the newest rowset and those of its tier that overlap it, if they are enough for a merge."""
         if not self._spilled:
             return []
         newest = self._spilled[-1]

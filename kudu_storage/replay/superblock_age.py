@@ -2,17 +2,17 @@
 
 That happens when data files are restored and later segments are kept, and when the files of a running tablet are read.
 
-A1  Replay is right on top of an older superblock if the log holds every change that its stores lack (named_stores.N3).
-A2  Each superblock has a generation, and the index from which it needs the log. The latest generation is also in a
-    hidden file beside the log, which is written after the superblock, and so is never ahead of an intact replica's. The
-    log may begin after that index, since log GC removes operations that changed no row. But if the superblock is known
-    to be older, the missing operations may have changed rows.
-A3  When a Kudu server starts, it marks the changes that are flushed and forgets their stores. A marked change that is
-    later than all flushed ones, and too young for history GC, was flushed after this superblock, and others may be too.
-    Its age does not matter if the superblock is known to be older. With an archive, only the marks in the backup's own
-    log count (named_stores.N4), and the superblock is not older than those.
-A4  No tablet is written on top of changes to a later rowset: after a flush of only some of them, the next bootstrap
-    could not tell which.
+- Replay is right on top of an older superblock if the log holds every change that its stores lack.
+- Each superblock has a generation, and the index from which it needs the log. The latest generation is also in a hidden
+  file beside the log, which is written after the superblock, and so is never ahead of an intact replica's. The log may
+  begin after that index, since log GC removes operations that changed no row. But if the superblock is known to be
+  older, the missing operations may have changed rows.
+- When a Kudu server starts, it marks the changes that are flushed and forgets their stores. A marked change that is
+  later than all flushed ones, and too young for history GC, was flushed after this superblock, and others may be too.
+  Its age does not matter if the superblock is known to be older. With an archive, only the marks in the backup's own
+  log count, and the superblock is not older than those.
+- No tablet is written on top of changes to a later rowset: after a flush of only some of them, the next bootstrap could
+  not tell which.
 """
 import time
 
@@ -47,7 +47,7 @@ def age_problem(read: ReadReplica) -> Problem | None:
 
 
 def require_current_superblock(named: NamedStores, path: str) -> None:
-    """Raise OutdatedSuperblock if changes were applied to rows of a later rowset (A4)."""
+    """Raise OutdatedSuperblock if changes were applied to rows of a later rowset."""
     if named.later_rowset_id >= 0:
         raise OutdatedSuperblock(
             f"the tablet metadata is older than the log, which changes rows in rowset {named.later_rowset_id} of a "
@@ -83,7 +83,7 @@ def _reaches_back(read: ReadReplica, superblock: Superblock, starts_at: int) -> 
 
 
 def _is_marked_but_not_flushed(read: ReadReplica, superblock: Superblock) -> bool:
-    """Whether the log marks a change as flushed that the superblock lacks, which shows it to be outdated (A3)."""
+    """Whether the log marks a change as flushed that the superblock lacks, which shows it to be outdated."""
     marked = read.replayer.marked_timestamp
     if not marked:
         return False

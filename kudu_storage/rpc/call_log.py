@@ -1,7 +1,7 @@
 """A server's RPC statistics: the latency of each method, a recent sample of each, and the slow RPCs.
 
-C1  No request, response or error text is kept, since these may contain rows.
-C2  Memory is bounded. Only the server's own methods are counted, so callers cannot add names.
+- No request, response or error text is kept, since these may contain rows.
+- Memory is bounded. Only the server's own methods are counted, so callers cannot add names.
 Runs on the event loop, whose clock gives all times.
 """
 from collections import deque

@@ -1,11 +1,11 @@
 """Tls: the certificate files of a member or a client, as the terms of Kudu RPC's negotiation. Reads files.
 
-M1  Every connection is encrypted, also on the loopback, and both sides show a certificate of the CA.
-M2  A certificate belongs to a member only if one of its names matches `members`. A caller accepts only such a server,
-    and only such a caller may use the services of servers. The rule does not depend on the Raft config,
-    because a follower that lags must accept a leader which it does not know yet.
-M3  Files that cannot be used, as in the middle of a renewal, leave the earlier ones in use. So does a member's
-    certificate that its CA file does not verify, if the earlier one is verified and has not expired.
+- Every connection is encrypted, also on the loopback, and both sides show a certificate of the CA.
+- A certificate belongs to a member only if one of its names matches `members`. A caller accepts only such a server, and
+  only such a caller may use the services of servers. The rule does not depend on the Raft config, because a follower
+  that lags must accept a leader which it does not know yet.
+- Files that cannot be used, as in the middle of a renewal, leave the earlier ones in use. So does a member's
+  certificate that its CA file does not verify, if the earlier one is verified and has not expired.
 """
 import json
 import logging
@@ -157,7 +157,7 @@ class Tls:
         self._warn_at = first.expires_at - min(WARNING_S, (first.expires_at - first.starts_at) / 4)
 
     def _verify(self, calling: ssl.SSLContext, serving: ssl.SSLContext) -> None:
-        """Check both uses of the certificate, as a peer with this CA file would (M3). A client may have its own CA."""
+        """Check both uses of the certificate, as a peer with this CA file would. A client may have its own CA."""
         try:
             try_handshake_between(calling, serving)
         except ssl.SSLError as error:
@@ -184,7 +184,7 @@ class Tls:
                                   path=self._paths[0], advice="give the certificate's own key, unencrypted") from None
         return context
 
-    # -- members and clients (M2) --------------------------------------------------------------------------------------
+    # -- members and clients -------------------------------------------------------------------------------------------
     def is_member(self, certificate: bytes) -> bool:
         """Return whether a name in a verified certificate, in DER, matches one of the members."""
         return any(fnmatchcase(name, pattern) for name in names_of(certificate) for pattern in self._members)

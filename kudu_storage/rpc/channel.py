@@ -1,12 +1,12 @@
 """A channel to one server: connects on demand and reconnects after a loss. It never retries an RPC.
 
-H1  One connection at a time accepts RPCs. If none is usable, an RPC opens a new one and waits in it.
-H2  Failed connection attempts are followed by a bounded exponential backoff. RPCs during the backoff fail at once with
-    the last attempt's error, so that a caller with other replicas to try does not wait for a dead one. A connection
-    that was open and is lost is reopened by the next RPC. New credentials are tried at once.
-H3  While the connection is silent (liveness.S3), the channel keeps trying to open a replacement, resolving the host
-    name each time. RPCs stay on the old connection until the server has responded on the new one, so a paused server
-    loses none. If the name no longer resolves to the old connection's address, that connection is dropped at once.
+- One connection at a time accepts RPCs. If none is usable, an RPC opens a new one and waits in it.
+- Failed connection attempts are followed by a bounded exponential backoff. RPCs during the backoff fail at once with
+  the last attempt's error, so that a caller with other replicas to try does not wait for a dead one. A connection that
+  was open and is lost is reopened by the next RPC. New credentials are tried at once.
+- While the connection is silent, the channel keeps trying to open a replacement, resolving the host name each time.
+  RPCs stay on the old connection until the server has responded on the new one, so a paused server loses none. If the
+  name no longer resolves to the old connection's address, that connection is dropped at once.
 May not touch: files. Runs on the event loop.
 """
 import asyncio
@@ -43,7 +43,7 @@ class Channel:
         # Called when a connection ends or fails to open, before its RPCs fail.
         self.on_end: Callable[[ClientConnection], None] | None = None
         self._connection: ClientConnection | None = None
-        self._replacement: ClientConnection | None = None       # being opened while `_connection` is silent (H3)
+        self._replacement: ClientConnection | None = None       # being opened while `_connection` is silent
         self._silent_since = 0.0        # when `_connection` had last received bytes as the replacement was begun
         self._watches: dict[ClientConnection, SilenceWatch] = {}    # `_connection` if open, and those it has replaced
         self._unended: dict[ClientConnection, None] = {}        # also retired ones, whose sockets may linger
@@ -130,7 +130,7 @@ class Channel:
     def _forget(self, connection: ClientConnection) -> None:
         self._unended.pop(connection, None)
 
-    # -- replacing a silent connection (H3) ----------------------------------------------------------------------------
+    # -- replacing a silent connection ---------------------------------------------------------------------------------
     def _start_replacing(self, silent: ClientConnection) -> None:
         if silent is not self._connection or not silent.is_usable or self._closed:
             return
@@ -140,7 +140,7 @@ class Channel:
             self._replacement, self._silent_since = self._open(), silent.last_received_at
 
     def _finish_replacing(self, replacement: ClientConnection, *, has_responded: bool) -> None:
-        """The replacement has opened or failed. If it takes over after a failure, callers get its error (H2)."""
+        """The replacement has opened or failed. If it takes over after a failure, callers get its error."""
         self._replacement, old = None, self._connection
         if old is None or old.state is not State.OPEN or self._closed or old.last_received_at > self._silent_since:
             return

@@ -3,12 +3,12 @@
     NEW --open--> CONNECTING --socket--> NEGOTIATING --SASL_SUCCESS--> OPEN --close--> CLOSING --> CLOSED
     and from each of them to CLOSED when the stream ends.        `_set_open`, `close` and `lost` are the transitions.
 
-C1  An RPC's `on_done` is called exactly once, by the event loop: never within `start_call`, and never after `cancel`.
-C2  An RPC has no task and no timer of its own. The connection's callbacks dispatch responses and timeouts.
-C3  RPCs that start before the connection is open wait in it, subject to their deadlines, and are sent as it opens.
-C4  An error's `maybe_sent` is False only if no byte of the request was offered to the kernel.
-C5  RPCs in flight and unsent bytes are bounded (ConnectionOptions). Beyond a limit an RPC is rejected, not queued.
-C6  The response to an abandoned RPC is dropped. A response to an RPC that was never sent ends the connection.
+- An RPC's `on_done` is called exactly once, by the event loop: never within `start_call`, and never after `cancel`.
+- An RPC has no task and no timer of its own. The connection's callbacks dispatch responses and timeouts.
+- RPCs that start before the connection is open wait in it, subject to their deadlines, and are sent as it opens.
+- An error's `maybe_sent` is False only if no byte of the request was offered to the kernel.
+- RPCs in flight and unsent bytes are bounded (ConnectionOptions). Beyond a limit an RPC is rejected, not queued.
+- The response to an abandoned RPC is dropped. A response to an RPC that was never sent ends the connection.
 The code that runs for each RPC is in core/outbound_call.pyx.
 May not touch: files. Runs on the event loop.
 """
@@ -135,7 +135,7 @@ class ClientConnection(Calling):
 
     # -- opening -------------------------------------------------------------------------------------------------------
     def open(self, host: str, port: int, dialer: Dialer | None = None) -> None:
-        """Start connecting. Calls may be made at once (C3). `dialer` is that of earlier connections to this host."""
+        """Start connecting. Calls may be made at once. `dialer` is that of earlier connections to this host."""
         assert self.state is State.NEW, "opened twice"
         if not 0 < port < 1 << 16:
             raise InvalidArgument(f"cannot connect to {host}: {port} is not a valid port")

@@ -1,10 +1,10 @@
 """Resolves a host name and connects a socket to it.
 
-D1  The name is resolved for every connection, and again every RESOLVE_AGAIN_S while no address has responded: the host
-    may have come back at another address.
-D2  An address that does not respond delays the next one by only NEXT_ADDRESS_S. The first to accept is used.
-D3  At most one lookup is in flight, in a thread of its own. A slow DNS server therefore does not occupy the loop's
-    executor, and a lookup that outlasts one connection attempt serves the next.
+- The name is resolved for every connection, and again every RESOLVE_AGAIN_S while no address has responded: the host
+  may have come back at another address.
+- An address that does not respond delays the next one by only NEXT_ADDRESS_S. The first to accept is used.
+- At most one lookup is in flight, in a thread of its own. A slow DNS server therefore does not occupy the loop's
+  executor, and a lookup that outlasts one connection attempt serves the next.
 May not touch: files. Runs on the event loop.
 """
 import asyncio

@@ -1,8 +1,8 @@
 """The asyncio event loop of a synchronous client. It keeps working whatever the program does to Python's globals.
 
- V1  It reads the kernel's clock, as native code does. Tests that freeze `time.monotonic` do not stop its timers.
- V2  Under gevent, greenlets share one thread, and asyncio allows one running loop for each thread. So the greenlets
-     that run such loops share a lock, and a loop counts as running only while it is not waiting for its sockets.
+- It reads the kernel's clock, as native code does. Tests that freeze `time.monotonic` do not stop its timers.
+- Under gevent, greenlets share one thread, and asyncio allows one running loop for each thread. So the greenlets that
+  run such loops share a lock, and a loop counts as running only while it is not waiting for its sockets.
 """
 import asyncio
 import functools
@@ -21,7 +21,7 @@ _turn_locks: dict[int, threading.RLock] = {}        # by the kernel's id of the 
 
 
 class _RunningLoopLock:
-    """The right to be the running loop of a thread that greenlets share (V2)."""
+    """The right to be the running loop of a thread that greenlets share."""
 
     def __init__(self) -> None:
         self._lock = _turn_locks.setdefault(threading.get_native_id(), threading.RLock())

@@ -4,12 +4,12 @@ asyncio's transports are not used: nothing can be withdrawn from their buffers, 
 Here a buffer is referenced until the kernel has it, and everything sent in one callback or loop iteration leaves in one
 system call. The system calls are in core/stream.pyx.
 
-L1  The owner's `lost` is called exactly once, by the event loop and never within `send`, `close` or `abort`.
-L2  Frames are written intact and in the order of `send`. One that is dropped before the kernel sees it is never sent.
-L3  After `close`, the queued frames arrive even if the peer is still sending: our side is shut down, and read for at
-    most LINGER_S until the peer closes. Closing with unread bytes would reset the connection and lose responses.
-L4  `queued_bytes` counts all unsent bytes. The link does not limit it; the owner does, by `notify_below` and `drained`.
-L5  On either side, a link is lost when the peer's machine has acknowledged nothing for UNREACHABLE_S.
+- The owner's `lost` is called exactly once, by the event loop and never within `send`, `close` or `abort`.
+- Frames are written intact and in the order of `send`. One that is dropped before the kernel sees it is never sent.
+- After `close`, the queued frames arrive even if the peer is still sending: our side is shut down, and read for at most
+  LINGER_S until the peer closes. Closing with unread bytes would reset the connection and lose responses.
+- `queued_bytes` counts all unsent bytes. The link does not limit it; the owner does, by `notify_below` and `drained`.
+- On either side, a link is lost when the peer's machine has acknowledged nothing for UNREACHABLE_S.
 May not touch: the contents of frames. Runs on the event loop.
 """
 import asyncio
@@ -186,7 +186,7 @@ class SocketLink(Stream):
                                            "exception": error})
 
     def _broke(self, error: Exception) -> None:
-        self._blocked = True        # no more I/O; the event loop reports the loss (L1)
+        self._blocked = True        # no more I/O; the event loop reports the loss
         self._loop.call_soon(self._lose, error)
 
     def close(self) -> None:
@@ -198,7 +198,7 @@ class SocketLink(Stream):
             self._loop.call_soon(self._flush)
 
     def _linger(self) -> None:
-        """Shut down the sending side, now that all is sent, and wait for the peer to end the stream too (L3)."""
+        """Shut down the sending side, now that all is sent, and wait for the peer to end the stream too."""
         if self._linger_timer is not None:
             return
         try:

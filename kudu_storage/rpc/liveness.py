@@ -1,14 +1,14 @@
 """Detects an open connection that has gone silent: its peer lost power or moved, or a middlebox dropped its state.
 
-S1  A connection is watched from a call until the next bytes arrive, and for as long as calls are in flight. An idle
-    connection has no timer here, and a busy one has two timer callbacks per second.
-S2  After half of `silence_s` without a byte it sends a probe, which every krpc server rejects at once without running a
-    handler. A server with slow handlers is therefore never silent.
-S3  The connection is silent when the peer's kernel has stopped acknowledging data, or when the probe has had no
-    response for the other half of `silence_s` plus the time that the calls ahead of it need on a slow network.
-S4  Silence alone ends no call, because a paused server is silent too. The channel first proves that a new connection
-    works (channel.H3) and calls `replaced`. Even then the calls in flight are failed only after TCP has had time to
-    retransmit once more (`recovery_s` at most), and not at all if a byte arrives.
+- A connection is watched from a call until the next bytes arrive, and for as long as calls are in flight. An idle
+  connection has no timer here, and a busy one has two timer callbacks per second.
+- After half of `silence_s` without a byte it sends a probe, which every krpc server rejects at once without running a
+  handler. A server with slow handlers is therefore never silent.
+- The connection is silent when the peer's kernel has stopped acknowledging data, or when the probe has had no response
+  for the other half of `silence_s` plus the time that the calls ahead of it need on a slow network.
+- Silence alone ends no call, because a paused server is silent too. The channel first proves that a new connection
+  works and calls `replaced`. Even then the calls in flight are failed only after TCP has had time to retransmit once
+  more (`recovery_s` at most), and not at all if a byte arrives.
 May not touch: files. Runs on one loop's thread.
 """
 import asyncio
@@ -26,7 +26,7 @@ SLOW_NETWORK_BYTES_PER_S: Final = 64 * KIB
 
 
 class SilenceWatch:
-    """Watches one open connection. `on_silent` is called at every check for as long as it is silent (S3)."""
+    """Watches one open connection. `on_silent` is called at every check for as long as it is silent."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop, connection: ClientConnection,
                  on_silent: Callable[[], None]) -> None:
@@ -46,7 +46,7 @@ class SilenceWatch:
         return self._loop.time() - self._since
 
     def replaced(self) -> None:
-        """A new connection to the same server works: fail the calls of this one unless it recovers (S4)."""
+        """A new connection to the same server works: fail the calls of this one unless it recovers."""
         # TCP doubles its wait after each retransmission, so the next one is due within the length of the silence.
         wait_s = min(self.silent_s, self._connection.options.recovery_s)
         self._give_up_at = self._loop.time() + wait_s + CHECK_EVERY_S

@@ -1,8 +1,8 @@
 """Tells the user at the other end of a TCP connection within this machine, by Linux's sock_diag(7).
 
-U1  A socket is looked up by its two addresses, so the cost does not depend on the machine's other connections.
-U2  Only a connected socket that a process still holds has a user. Linux reports one that was closed as root's, and
-    responds with a listener on the same port if the socket is gone.
+- A socket is looked up by its two addresses, so the cost does not depend on the machine's other connections.
+- Only a connected socket that a process still holds has a user. Linux reports one that was closed as root's, and
+  responds with a listener on the same port if the socket is gone.
 """
 import os
 import socket
@@ -54,6 +54,6 @@ class LocalUsers:
             self._kernel.send(_REQUEST.pack(_REQUEST.size, _SOCK_DIAG_BY_FAMILY, _NLM_F_REQUEST, accepted.family,
                                             socket.IPPROTO_TCP, _ALL_STATES, addresses, _NO_COOKIE, _NO_COOKIE))
             kind, state, user, inode = _RESPONSE.unpack_from(self._kernel.recv(_RESPONSE_BYTES_MAX))
-            if kind == _SOCK_DIAG_BY_FAMILY and state != _TCP_LISTEN and inode:     # A process holds it (U2).
+            if kind == _SOCK_DIAG_BY_FAMILY and state != _TCP_LISTEN and inode:     # A process holds it.
                 return int(user)
         return None

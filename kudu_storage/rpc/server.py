@@ -3,15 +3,15 @@
     connection:  HEADER --hrpc--> NEGOTIATING --context--> OPEN --stop--> DRAINING --last response--> CLOSED
                  and from each of them to CLOSED when the stream ends, a frame is invalid or a timer expires.
 
-V1  The resources of a peer are bounded (ServerOptions). Beyond the limit of RPCs being handled it gets SERVER_TOO_BUSY.
-    Beyond the limits on bytes of requests and of unsent responses, the server stops reading from it.
-V2  Each request on an open connection gets exactly one response, or the connection ends.
-V3  An RPC has no task unless its handler is a coroutine. A future that a handler returns does not belong to the
-    connection, and is not cancelled when that ends.
-V4  Stopping rejects new RPCs (FATAL_SERVER_SHUTTING_DOWN), gives those in flight the grace period, and then closes.
-V5  As in Kudu, an RPC whose deadline has passed before it could be handled gets SERVER_TOO_BUSY.
-V6  A private server (ServerOptions) listens only on the loopback, and checks the user of each peer, whatever its
-    address: a local program can connect from any address of the machine.
+- The resources of a peer are bounded (ServerOptions). Beyond the limit of RPCs being handled it gets SERVER_TOO_BUSY.
+  Beyond the limits on bytes of requests and of unsent responses, the server stops reading from it.
+- Each request on an open connection gets exactly one response, or the connection ends.
+- An RPC has no task unless its handler is a coroutine. A future that a handler returns does not belong to the
+  connection, and is not cancelled when that ends.
+- Stopping rejects new RPCs (FATAL_SERVER_SHUTTING_DOWN), gives those in flight the grace period, and then closes.
+- As in Kudu, an RPC whose deadline has passed before it could be handled gets SERVER_TOO_BUSY.
+- A private server (ServerOptions) listens only on the loopback, and checks the user of each peer, whatever its address:
+  a local program can connect from any address of the machine.
 The code that runs for each request is in core/inbound_call.pyx.
 May not touch: files. Runs on the event loop.
 """
@@ -234,7 +234,7 @@ class ServerConnection(Serving):
 
     # -- requests ------------------------------------------------------------------------------------------------------
     def _too_busy(self, request: Request) -> list[Buffer]:
-        """The response to a request that exceeds a limit (V1) or has expired (V5)."""
+        """The response to a request that exceeds a limit or has expired."""
         text = "Timed out: Call waited in the queue past client deadline"
         is_overflow = self.pending_calls >= self.options.calls_max
         if self._server is not None:
@@ -434,7 +434,7 @@ class Server:
         """The server's options."""
         self.connections: set[ServerConnection] = set()
         self.accepted_count = 0                         # connections
-        self.overflow_count = self.expired_count = 0    # RPCs rejected by V1 and by V5
+        self.overflow_count = self.expired_count = 0    # RPCs rejected at a limit, and past their deadline
         self._loop = asyncio.get_running_loop()
         self.large_frames = LargeFrames(self._loop)
         self._listening: list[socket.socket] = []
@@ -541,7 +541,7 @@ class Server:
             self._all_gone.set_result(None)
 
     async def stop(self, grace_s: float = 5.0) -> None:
-        """Stop listening, give RPCs in flight `grace_s` seconds to finish, and close all connections (V4)."""
+        """Stop listening, give RPCs in flight `grace_s` seconds to finish, and close all connections."""
         self._stop_listening()
         for connection in list(self.connections):
             connection.drain()

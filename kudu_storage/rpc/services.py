@@ -15,8 +15,8 @@ A method can also handle several requests at a time (`Service(together=...)`). I
 that arrived in one read, and responds by `set_result` or `set_exception`. No Python runs here for each of them.
 A coroutine that it returns runs as a task.
 
-S1  Each request gets at most one response. A second one is a bug, and raises InternalError.
-S2  A response to a peer that has disconnected is dropped.
+- Each request gets at most one response. A second one is a bug, and raises InternalError.
+- A response to a peer that has disconnected is dropped.
 May not touch: sockets.
 """
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence

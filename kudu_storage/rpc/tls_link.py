@@ -1,9 +1,9 @@
 """A Link that encrypts with TLS. It is a link for the connection above it, and the owner of the socket link below it.
 
-E1  A frame is encrypted only when the link below can accept it, so until then it can still be dropped.
-E2  Data is decrypted directly into the owner's memory. Only the ciphertext is copied once more, into the TLS session,
-    whose API requires that.
-E3  A TLS close_notify is sent before the stream ends, so that the peer does not report a truncated connection.
+- A frame is encrypted only when the link below can accept it, so until then it can still be dropped.
+- Data is decrypted directly into the owner's memory. Only the ciphertext is copied once more, into the TLS session,
+  whose API requires that.
+- A TLS close_notify is sent before the stream ends, so that the peer does not report a truncated connection.
 May not touch: the contents of frames. Runs on the event loop.
 """
 import asyncio

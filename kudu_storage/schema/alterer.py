@@ -6,10 +6,10 @@
 
 A master's validation (schema/rules.py) applies only to what is new or changed, so an older, invalid table can be fixed.
 Steps are applied in order, as on a master (master/catalog_manager.cc, ApplyAlterSchemaSteps; common/schema.cc):
-A1  Key columns may be renamed, but not added or dropped. No column changes its type or nullability.
-A2  A new column that is not nullable has a default. Older rows always read that default: `default()` of alter_column()
-    changes only what later inserts get.
-A3  A column keeps its id when it is renamed. A new column gets an id above all that are known to have been used.
+- Key columns may be renamed, but not added or dropped. No column changes its type or nullability.
+- A new column that is not nullable has a default. Older rows always read that default: `default()` of alter_column()
+  changes only what later inserts get.
+- A column keeps its id when it is renamed. A new column gets an id above all that are known to have been used.
 """
 from collections.abc import Callable, Sequence
 from dataclasses import replace

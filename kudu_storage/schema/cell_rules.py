@@ -1,12 +1,12 @@
 """Which Python values each column type takes: the rules of rows, keys, bounds, predicates and defaults. Pure.
 
-V1  A value is converted without loss, or refused. Only FLOAT rounds, and it does so alike in writes and in predicates.
-V2  A write stores no time outside the years 1 to 9999, and no bytes as text unless they are UTF-8.
-V3  Kudu and earlier releases do store such cells. Reads return them as integers and with surrogate escapes, and keys
-    and conditions take those, so that the rows can be repaired.
-V4  A time without a zone is refused, unless the machine is in UTC or the column is recorded to hold such times. A date
-    means its midnight in UTC.
-V5  A member of an enum must agree with what the column records (enum_members.py).
+- A value is converted without loss, or refused. Only FLOAT rounds, and it does so alike in writes and in predicates.
+- A write stores no time outside the years 1 to 9999, and no bytes as text unless they are UTF-8.
+- Kudu and earlier releases do store such cells. Reads return them as integers and with surrogate escapes, and keys and
+  conditions take those, so that the rows can be repaired.
+- A time without a zone is refused, unless the machine is in UTC or the column is recorded to hold such times. A date
+  means its midnight in UTC.
+- A member of an enum must agree with what the column records (enum_members.py).
 
 The native encoders of rows only shortcut values that need no rule. Frames, files and SQL meet in
 _native/rows/arrow_plans.pyx, which applies the same rules to entire columns.
@@ -56,7 +56,7 @@ _SURROGATE: Final = re.compile("[\ud800-\udfff]")
 
 
 def fitting_value(column: ColumnSchema, value: Any, row: int | None = None) -> Any:
-    """Return the value in the type that reads return, or None if it is missing. Raises InvalidArgument (V1)."""
+    """Return the value in the type that reads return, or None if it is missing. Raises InvalidArgument."""
     own, rule = RULES[column.type.name]
     if column.comment and type(value) is not own:
         check_recorded(column, value)
@@ -68,7 +68,7 @@ def fitting_value(column: ColumnSchema, value: Any, row: int | None = None) -> A
 
 
 def storable_value(column: ColumnSchema, value: Any, row: int | None = None) -> Any:
-    """Like fitting_value(), for a value that is written and not only compared (V2)."""
+    """Like fitting_value(), for a value that is written and not only compared."""
     found = fitting_value(column, value, row)
     if type(found) is int and column.type.name in ("DATE", "UNIXTIME_MICROS"):
         raise outside_calendar(column, value, row)
@@ -101,7 +101,7 @@ def outside_calendar(column: ColumnSchema, value: Any, row: int | None = None) -
 
 
 def warn_of_unreadable(column: ColumnSchema) -> None:
-    """Warn that a write stores a cell of V3."""
+    """Warn that a write stores a cell which reads cannot return in its column's type."""
     what = "text that is not UTF-8, which Arrow and SQL read only with strings_as_binary=True" \
         if column.type.is_binary else "a time outside the years 1 to 9999, which rows return as an integer"
     warn_caller(f"column {column.name!r} ({column.type.name}) is given {what}")
@@ -243,7 +243,7 @@ def _time(column: ColumnSchema, value: Any) -> datetime.datetime | int:
 
 
 def _with_zone(column: ColumnSchema, time: datetime.datetime) -> datetime.datetime:
-    """Return a time that has no zone in UTC, or raise ValueError (V4). The least and the greatest time have no zone."""
+    """Return a time that has no zone in UTC, or raise ValueError. The least and the greatest time have no zone."""
     if _needs_zone(column) and datetime.datetime.min < time < datetime.datetime.max:
         raise ValueError(f"{NO_ZONE}; try: {ZONE_ADVICE}")
     return time.replace(tzinfo=datetime.UTC)

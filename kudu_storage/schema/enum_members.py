@@ -4,14 +4,14 @@ A column's record (declarations.py) lists the members of each enum within its fi
 
     {"Role": {"ADMIN": 1, "GUEST": 2}}
 
-M1  A recorded member keeps its value, and a recorded value goes to no other member. A renamed member is recognized
-    by an alias. A class may lack members, as an older release does, and its new ones are recorded.
-M2  An enum is found by its name, with its module if another in the field has that name too. One that was renamed is
-    found by its members, or by being the column's own.
-M3  A comment has only 256 bytes. If the members do not fit, those whose value spells their name are left out. Then the
-    oldest give way to their count and the sum of their hashes, under the key "". A class must have all of these. An
-    earlier count and sum admit the release before.
-M4  A write needs no record of a member whose value spells its name, since no other can come to have it by a shift.
+- A recorded member keeps its value, and a recorded value goes to no other member. A renamed member is recognized by an
+  alias. A class may lack members, as an older release does, and its new ones are recorded.
+- An enum is found by its name, with its module if another in the field has that name too. One that was renamed is found
+  by its members, or by being the column's own.
+- A comment has only 256 bytes. If the members do not fit, those whose value spells their name are left out. Then the
+  oldest give way to their count and the sum of their hashes, under the key "". A class must have all of these. An
+  earlier count and sum admit the release before.
+- A write needs no record of a member whose value spells its name, since no other can come to have it by a shift.
 """
 import enum
 import hashlib
@@ -76,7 +76,7 @@ def fields_with_enums(cls: Any) -> list[Field]:
 
 @lru_cache(maxsize=512)
 def check_members(cls: Any, name: str, column: str, comment: str) -> bool:
-    """Return whether a column's record has what a write needs (M4). Raises InvalidArgument if the field disagrees."""
+    """Return whether a column's record has what a write needs. Raises InvalidArgument if the field disagrees."""
     kind = next(field.type for field in fields_of(cls) if field.name == name)
     return all(map(_spells_its_value, _new_members(recorded_in(comment).enums or {}, members_within(kind), column)))
 
@@ -130,7 +130,7 @@ def _remove(record: Enums, member: Member) -> None:
 
 
 def _new_members(record: Enums, members: Sequence[Member], column: str) -> list[Member]:
-    """Return the members that the record lacks. Raises InvalidArgument (M1)."""
+    """Return the members that the record lacks. Raises InvalidArgument."""
     members = _under_recorded_names(record, members)
     known = {name: values.copy() for name, values in record.items() if name != _SUMS}
     if is_shortened := _SUMS in record and bool(members):
@@ -164,7 +164,7 @@ def _refusal(column: str, name: str, value: Any, member: Member, *, may_be_renam
 
 
 def _under_recorded_names(record: Enums, members: Sequence[Member]) -> list[Member]:
-    """Return the members with the names that the record has for their enums (M2)."""
+    """Return the members with the names that the record has for their enums."""
     def likeness(pair: tuple[str, str]) -> tuple[int, int, bool]:
         mine, values = [one for one in members if one.enum == pair[0]], record[pair[1]]
         return (sum(one.name in values for one in mine), sum(values.get(one.name) == one.value for one in mine),
@@ -178,7 +178,7 @@ def _under_recorded_names(record: Enums, members: Sequence[Member]) -> list[Memb
     return [one._replace(enum=own[one.enum]) for one in members]
 
 
-# -- records that are shortened (M3) -----------------------------------------------------------------------------------
+# -- records that are shortened ----------------------------------------------------------------------------------------
 def _hash(member: Member) -> int:
     return int.from_bytes(hashlib.sha256(json.dumps([member.name, member.value]).encode()).digest()) % _MODULUS
 

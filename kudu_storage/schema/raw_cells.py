@@ -19,7 +19,7 @@ def cell_of(column: ColumnSchema, value: Any) -> bytes:
 
 
 def any_cell_of(column: ColumnSchema, value: Any, row: int | None = None) -> bytes:
-    """Encode a value that stands for a stored cell, whatever that is (cell_rules.V3). Raises InvalidArgument."""
+    """Encode a value that stands for a stored cell, whatever that is. Raises InvalidArgument."""
     return _encoded(column, fitting_value(column, value, row), row)
 
 

@@ -1,10 +1,10 @@
 """Which fields a write takes from an object that was read. Pure.
 
-B1  An update of the row that the object came from takes the fields that have changed, and those that it expects.
-    Its changes to any other row are unknown, so that update is refused. An insert or an upsert takes all fields.
-B2  A field has changed if its value is not that of its cell, also through a validator, or if a model has noted its
-    assignment. A field that was sent has changed until that write is confirmed, so a retry takes it.
-    A derived field is compared with its value at the read instead of its cell.
+- An update of the row that the object came from takes the fields that have changed, and those that it expects. Its
+  changes to any other row are unknown, so that update is refused. An insert or an upsert takes all fields.
+- A field has changed if its value is not that of its cell, also through a validator, or if a model has noted its
+  assignment. A field that was sent has changed until that write is confirmed, so a retry takes it. A derived field is
+  compared with its value at the read instead of its cell.
 """
 import json
 from collections.abc import Mapping
@@ -57,7 +57,7 @@ def changes_of(record: Any, origin: Origin, kind: RowOp, schema: Schema, expect:
     return changes
 
 
-# -- what has changed (B2) ---------------------------------------------------------------------------------------------
+# -- what has changed --------------------------------------------------------------------------------------------------
 def _has_changed(record: Any, origin: Origin, field: Field, value: Any) -> bool:
     name, layout = field.name, origin.layout
     if (receipt := origin.receipts.get(name)) is not None:

@@ -58,7 +58,7 @@ class ExpectedRows(NamedTuple):
 Conditions = Mapping[int, Any]
 EVERY_ROW: Final = -1
 INCREMENT: Final = Condition(increments=True)
-# The longest time for which a leader delays other writes for a statement (table/row_changes.C4).
+# The longest time for which a leader delays other writes for a statement (table/row_changes.py).
 HOLD_MS_MAX: Final = 1000
 _TAKES_ALL: Final = Router(0, (), [(b"", b"", (), (0,))])
 

@@ -1,8 +1,8 @@
 """What a table must record before it stores an object whose class has not opened it. Pure.
 
-U1  No object is written before its table records the members of its enums (schema/enum_members.py).
-U2  An operation names the class that lacks a record, and the table is altered before its request is sent. For a
-    session, that happens when the operation is created. A transaction cannot alter its table, and refuses it.
+- No object is written before its table records the members of its enums (schema/enum_members.py).
+- An operation names the class that lacks a record, and the table is altered before its request is sent. For a session,
+  that happens when the operation is created. A transaction cannot alter its table, and refuses it.
 """
 from collections.abc import Sequence
 

@@ -2,15 +2,15 @@
 
 Releases of a program run side by side, start in any order and are rolled back. These rules make that safe:
 
-E1  Alterations only add: a column, a default where there is none, or a fact in a column's record. No release undoes
-    what another needs, so workers that start at once all come to an end.
-E2  A field that is renamed keeps its column, which its alias finds. So running workers of older releases still read it.
-E3  A column records all names of its field (schema/declarations.py). A release that would add an empty column under
-    one of these names is refused, because the field's values are in the recorded one. Only a class that also has a
-    field for that column can give the name to a new field.
-E4  A column that the schema lacks is left alone, if a row can be inserted without it.
-E5  A comment that leaves no room for a record does not keep a table from opening. Objects are written only once the
-    members of their enums are recorded (enum_records.py).
+- Alterations only add: a column, a default where there is none, or a fact in a column's record. No release undoes what
+  another needs, so workers that start at once all come to an end.
+- A field that is renamed keeps its column, which its alias finds. So running workers of older releases still read it.
+- A column records all names of its field (schema/declarations.py). A release that would add an empty column under one
+  of these names is refused, because the field's values are in the recorded one. Only a class that also has a field for
+  that column can give the name to a new field.
+- A column that the schema lacks is left alone, if a row can be inserted without it.
+- A comment that leaves no room for a record does not keep a table from opening. Objects are written only once the
+  members of their enums are recorded (enum_records.py).
 
 The schema of a class is checked by these rules whenever it opens a table. Without `evolve` no column or default is
 added, and a field's names are recorded only if it was renamed.
@@ -193,7 +193,7 @@ def _with_record(column: ColumnSchema, wanted: Schema, name: str, evolves: bool)
     holds = before.holds and TIMES if declaration.holds == TIMES else before.holds or declaration.holds
     after = before._replace(names=tuple(sorted({*before.names, *names})), holds=holds)
     with_enums = record_with_members(column, after, declaration.members)
-    choices = with_enums, after, after._replace(holds=before.holds)     # The first that fits is taken (E5).
+    choices = with_enums, after, after._replace(holds=before.holds)     # The first that fits is taken.
     return with_record(column, next((one for one in choices if _excess_bytes(column, one) <= 0), after))
 
 

@@ -1,7 +1,7 @@
 """The arguments of `get_range()` on every table, which become a range of encoded keys. Pure.
 
-K1  A bound is a whole key, or the values of its first columns. These stand for all keys that begin with them.
-K2  Every argument that is given narrows the range. A range without keys is no error.
+- A bound is a whole key, or the values of its first columns. These stand for all keys that begin with them.
+- Every argument that is given narrows the range. A range without keys is no error.
 """
 from collections.abc import Hashable, Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
@@ -72,7 +72,7 @@ class KeyRanges:
         return WantedRange(first, end, limit, names)
 
     def _span(self, key: Any) -> tuple[bytes, bytes | None]:
-        """Return the bounds of the encoded keys that begin with these values (K1)."""
+        """Return the bounds of the encoded keys that begin with these values."""
         encoded, is_whole = self._encoded(key)
         return encoded, encoded + b"\0" if is_whole else prefix_end(encoded)
 

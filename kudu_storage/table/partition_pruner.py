@@ -1,6 +1,6 @@
 """Partition pruning: which tablets a scan must read, given its predicates and key bounds. Pure.
 
- P1  A tablet is skipped only if none of its rows can match.
+A tablet is skipped only if none of its rows can match.
 Hash buckets are pruned if each column of a hash dimension is restricted to one value or a few. Ranges are pruned by the
 predicates on a prefix of the range columns.
 """

@@ -1,8 +1,8 @@
 """Columns and predicates, as in kudu-python: `t["id"] >= 1`, `t["name"].in_list([...])`, `t["note"].is_null()`. Pure.
 
-P1  A row must satisfy all predicates of a scan.
-P2  The predicates that key_range() omits from `rest` hold for exactly the rows in its range.
-P3  Columns and predicates have no truth value, because `and`, `or`, `not` and `1 < x < 5` would drop a condition.
+- A row must satisfy all predicates of a scan.
+- The predicates that key_range() omits from `rest` hold for exactly the rows in its range.
+- Columns and predicates have no truth value, because `and`, `or`, `not` and `1 < x < 5` would drop a condition.
 """
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field

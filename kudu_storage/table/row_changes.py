@@ -1,12 +1,12 @@
 """Statements: deletes and updates of the rows that a scan or a query has read. Pure, except for a clock.
 
-C1  All arguments are checked before the first row is read, so a mistake changes nothing.
-C2  A row is written on the condition that the cells that were read are unchanged. If they have changed, the statement
-    evaluates the row again. A row that is deleted meanwhile is no error. Only the rows that were written are counted.
-C3  One request is in flight at a time, so the leader need not decide a request on top of the previous one.
-C4  A retry that finds a row changed again holds the tablet: its leader delays other writes until the next retry, for a
-    time that doubles. So a statement gets its turn at a hot row. One whose retries outlast the longest hold asks for
-    none. A hold orders writes, and no result depends on it.
+- All arguments are checked before the first row is read, so a mistake changes nothing.
+- A row is written on the condition that the cells that were read are unchanged. If they have changed, the statement
+  evaluates the row again. A row that is deleted meanwhile is no error. Only the rows that were written are counted.
+- One request is in flight at a time, so the leader need not decide a request on top of the previous one.
+- A retry that finds a row changed again holds the tablet: its leader delays other writes until the next retry, for a
+  time that doubles. So a statement gets its turn at a hot row. One whose retries outlast the longest hold asks for
+  none. A hold orders writes, and no result depends on it.
 """
 import contextlib
 import itertools
@@ -144,7 +144,7 @@ class Statement:
         return row_count
 
     def changed_rows(self, timeout_s: float | None) -> Iterator[list[ColumnBlock]]:
-        """Yield the rows that were found changed, as the leader had them, until their requests find no more (C2)."""
+        """Yield the rows that were found changed, as the leader had them, until their requests find no more."""
         began, fastest_ms = time.monotonic(), math.inf
         for retry in itertools.count():
             changed, self._changed, self._hold_ms = self._changed, [], 0

@@ -3,16 +3,16 @@
 Single rows are collected while a request is in flight. So a single task waits only for its own write, and a thousand
 concurrent tasks share their round trips and syncs. A write of several steps, such as a frame, gets a turn of its own.
 
- F1  Each row's future is set exactly once: to None or an increment's sums, the row's error, or that of its request.
- F2  Each write takes its place at its call, and begins when all earlier ones have ended, also if they were given up.
- F3  A write that has timed out or was cancelled before it began is dropped. One that has begun is told to stop.
- F4  A turn runs in the task that awaits it, so a coroutine that is never awaited writes nothing. One that has not
-     started when it is due loses its place, and takes a new one when it starts.
- F5  A stream may be endless, so its turn is for one batch. Its later batches alternate with the later writes. So does
-     the first if its source takes SOURCE_PATIENCE_S for it, because that source may be waiting for one of them. Closing
-     waits only STREAM_END_S for a stream.
- F6  A cancelled stream asks its source for nothing more. The program's exit waits for a read that has begun, because a
-     daemon thread that wakes within pyarrow during the exit aborts the process.
+- Each row's future is set exactly once: to None or an increment's sums, the row's error, or that of its request.
+- Each write takes its place at its call, and begins when all earlier ones have ended, also if they were given up.
+- A write that has timed out or was cancelled before it began is dropped. One that has begun is told to stop.
+- A turn runs in the task that awaits it, so a coroutine that is never awaited writes nothing. One that has not started
+  when it is due loses its place, and takes a new one when it starts.
+- A stream may be endless, so its turn is for one batch. Its later batches alternate with the later writes. So does the
+  first if its source takes SOURCE_PATIENCE_S for it, because that source may be waiting for one of them. Closing waits
+  only STREAM_END_S for a stream.
+- A cancelled stream asks its source for nothing more. The program's exit waits for a read that has begun, because a
+  daemon thread that wakes within pyarrow during the exit aborts the process.
 """
 import asyncio
 import contextlib
@@ -82,7 +82,7 @@ class _Turn:
     def fill(self, rows: ArrowRows, batch: RowBatch, *limits: int) -> bool:
         if self.has_filled and not self.ended.done():
             with contextlib.suppress(RuntimeError):     # The loop is closed.
-                self.queue.loop.call_soon_threadsafe(self.leave)        # A stream's turn is for one batch (F5).
+                self.queue.loop.call_soon_threadsafe(self.leave)        # A stream's turn is for one batch.
         self.rows, self.reading_since, self.has_filled = rows, time.monotonic(), True
         try:
             return self in self.queue._streams and rows.fill(batch, *limits)
@@ -92,7 +92,7 @@ class _Turn:
     def end_stream(self) -> None:
         ended = self.queue._streams.pop(self)
         if (rows := self.rows) is not None:
-            rows.stop()     # A cancelled stream asks its source for nothing more (F6).
+            rows.stop()     # A cancelled stream asks its source for nothing more.
         if not self.queue.loop.is_closed():
             ended.set_result(None)
 
@@ -187,13 +187,13 @@ class WriteQueue:
         return outcomes
 
     def hold_until(self, request: asyncio.Future[Any]) -> None:
-        """Let the later writes wait for a request whose turn was cancelled (F2). No caller gets its error."""
+        """Let the later writes wait for a request whose turn was cancelled. No caller gets its error."""
         self._given_up.add(request)
         request.add_done_callback(self._given_up.discard)
         request.add_done_callback(lambda done: done.cancelled() or done.exception())
 
     def filler_of(self, data: object) -> Callable[..., bool]:
-        """Return the `ArrowRows.fill` for the present turn's frame or stream (F5).
+        """Return the `ArrowRows.fill` for the present turn's frame or stream.
 
         Call it for a second batch only when no later write can overtake the first.
         """
@@ -213,7 +213,7 @@ class WriteQueue:
         self.progressed_at = time.monotonic()
 
     async def flush(self, *, awaits_streams: bool = True) -> None:
-        """Wait until all queued writes have their outcomes, or are given up, and then for the streams (F5)."""
+        """Wait until all queued writes have their outcomes, or are given up, and then for the streams."""
         while pending := self._pending():
             self._start_sender()
             await asyncio.wait(pending)
@@ -300,7 +300,7 @@ class WriteQueue:
             self._sender, self._running = None, []
 
     async def _admit(self, turn: _Turn) -> None:
-        """Remove the first turn from the queue, and let it begin if its task waits for that (F4)."""
+        """Remove the first turn from the queue, and let it begin if its task waits for that."""
         for _ in range(_START_ITERATIONS):
             if turn.admitted is None:
                 await asyncio.sleep(0)
@@ -314,7 +314,7 @@ class WriteQueue:
     async def _await_turn(self, turn: _Turn) -> None:
         reading_s = 0 if (since := turn.reading_since) is None else time.monotonic() - since
         if reading_s >= SOURCE_PATIENCE_S:
-            turn.leave()        # The source may be waiting for a later write (F5).
+            turn.leave()        # The source may be waiting for a later write.
         else:
             await asyncio.wait(turn.futures, timeout=SOURCE_PATIENCE_S - reading_s)
 

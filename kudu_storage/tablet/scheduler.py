@@ -1,29 +1,29 @@
 """The maintenance manager: it scores the flushes, compactions and log GC of all tablets and runs the best one next.
 
-S1  There are no threads while no tablet is registered; otherwise the configured number, one by default. When nothing is
-    worthwhile they sleep for the polling interval, which grows while idle, or until a writer calls wake().
-S2  One thread at a time collects statistics and chooses an action. The action's inputs are claimed before the next
-    choice (policies.P1), so two threads never rewrite the same data.
-S3  An action that fails or finds nothing to do backs off: one second at first, doubling with each further failure. The
-    same action on other rowsets continues. No failure ends a thread, and stats() reports each.
-S4  unregister() returns once no action of the tablet runs, and stop() once none runs at all. Call them without holding
-    a lock that facts() or run() takes.
-S5  Tablets are held weakly, so one that was not closed can still be garbage collected.
-S6  A tablet's memory is counted whenever it reports it (report_usage()) or its statistics are collected. At the budget,
-    writers wait until flushes free memory or a flush of their tablet fails. A server instead holds or rejects their
-    RPCs, and derives the budget from the memory of its process at each count (follow()).
-S7  A forked child has neither threads nor tablets: whatever was opened before the fork belongs to the parent.
-S8  A signal handler's exception never interrupts a critical section, such as claiming or finishing an action. Each wait
-    is `interruptible` and can be repeated. Finalizers may call any method, and never wait for an action or a choice of
-    their own thread.
-S9  Each poll examines at most LOOK_COUNT tablets, plus the few that use the most memory. If there are more, an idle
-    tablet is skipped until it reports its size, one of its stores is old enough to flush, or the rotation reaches it.
-    So idle tablets cost the same however many there are.
-S10 Under memory pressure a flush does not wait for other actions. If they occupy all threads, one more thread flushes.
-S11 Writers never starve compactions. After FLUSHES_ALONE_S of flushes without a break, other actions are chosen first:
-    for as long as memory is short, since S10 then keeps flushes going, and otherwise one of them.
-S12 A running merge that could have waited (policies.P3) pauses during a burst of scans. It goes on as soon as anything
-    may be waiting for its locks, its memory or its thread.
+- There are no threads while no tablet is registered; otherwise the configured number, one by default. When nothing is
+  worthwhile they sleep for the polling interval, which grows while idle, or until a writer calls wake().
+- One thread at a time collects statistics and chooses an action. The action's inputs are claimed before the next
+  choice, so two threads never rewrite the same data.
+- An action that fails or finds nothing to do backs off: one second at first, doubling with each further failure. The
+  same action on other rowsets continues. No failure ends a thread, and stats() reports each.
+- unregister() returns once no action of the tablet runs, and stop() once none runs at all. Call them without holding a
+  lock that facts() or run() takes.
+- Tablets are held weakly, so one that was not closed can still be garbage collected.
+- A tablet's memory is counted whenever it reports it (report_usage()) or its statistics are collected. At the budget,
+  writers wait until flushes free memory or a flush of their tablet fails. A server instead holds or rejects their RPCs,
+  and derives the budget from the memory of its process at each count (follow()).
+- A forked child has neither threads nor tablets: whatever was opened before the fork belongs to the parent.
+- A signal handler's exception never interrupts a critical section, such as claiming or finishing an action. Each wait
+  is `interruptible` and can be repeated. Finalizers may call any method, and never wait for an action or a choice of
+  their own thread.
+- Each poll examines at most LOOK_COUNT tablets, plus the few that use the most memory. If there are more, an idle
+  tablet is skipped until it reports its size, one of its stores is old enough to flush, or the rotation reaches it. So
+  idle tablets cost the same however many there are.
+- Under memory pressure a flush does not wait for other actions. If they occupy all threads, one more thread flushes.
+- Writers never starve compactions. After FLUSHES_ALONE_S of flushes without a break, other actions are chosen first:
+  for as long as memory is short, since the extra thread then keeps flushes going, and otherwise one of them.
+- A running merge that could have waited pauses during a burst of scans. It goes on as soon as anything may be waiting
+  for its locks, its memory or its thread.
 
 Lock order: `_choosing`, then that of `_condition`. Neither is held while an action runs. May not touch: files, or
 tablets except through Maintained. The memory budget, the records and their JSON are in scheduling/.
@@ -86,11 +86,11 @@ INTERVAL_S: Final = 0.25            # Kudu's --maintenance_manager_polling_inter
 # Looks that find nothing to do are twice as far apart each time, up to this: what is urgent wakes the thread.
 INTERVAL_MAX_S: Final = 2.0
 HISTORY_COUNT: Final = 8            # Kudu's --maintenance_manager_history_size
-LOOK_COUNT: Final = 32              # Tablets in each poll, so that idle ones cost little (S9).
+LOOK_COUNT: Final = 32              # Tablets in each poll, so that idle ones cost little.
 HEAVIEST_COUNT: Final = 4           # by memory, and as many by log
 REST_S: Final = 0.1                 # for each registered tablet
-FLUSHES_ALONE_S: Final = 10.0       # Writers must not starve compactions (S11).
-PAUSE_POLL_S: Final = 0.1           # How often a paused merge checks whether to go on (S12).
+FLUSHES_ALONE_S: Final = 10.0       # Writers must not starve compactions.
+PAUSE_POLL_S: Final = 0.1           # How often a paused merge checks whether to go on.
 RETRY_AFTER_S: Final = 1.0
 RETRY_AFTER_MAX_S: Final = 300.0
 RETRY_AFTER_SHORTAGE_MAX_S: Final = 10.0    # writers may be waiting for the flush once the shortage has passed
@@ -109,7 +109,7 @@ class Scheduler:
         memory_budget_bytes: The limit for the in-memory stores of all tablets. Defaults to half of the machine's
             memory.
         used_bytes: Their current use. By default it is taken from their statistics.
-        thread_count, interval_s: The number of maintenance threads, and their polling interval (S1).
+        thread_count, interval_s: The number of maintenance threads, and their polling interval.
         clock, dice: The sources of time and randomness, which tests replace.
     """
 
@@ -140,17 +140,17 @@ class Scheduler:
         self._memory.reset()
         self._running: list[RunningAction] = []
         self._threads: set[Thread] = set()
-        self._flusher: Thread | None = None       # It flushes under pressure while all threads are busy (S10).
+        self._flusher: Thread | None = None       # It flushes under pressure while all threads are busy.
         self._ended: deque[EndedAction] = deque(maxlen=HISTORY_COUNT)
         self._totals: dict[Kind, Total] = {}
         self._trouble: str | None = None        # why the last choice could not be made
         self._woken = False
         self._idle_s = self._interval_s
-        self.is_full = False                    # At the budget, writers wait (S6).
+        self.is_full = False                    # At the budget, writers wait.
         self._waiting_count = 0                 # writers
         self._warn_at = -math.inf
         self._scan_bursts = ScanBursts()
-        self._flushing_since = math.inf         # S11; under _choosing
+        self._flushing_since = math.inf         # since when flushes have had no break; under _choosing
 
     # -- tablets -------------------------------------------------------------------------------------------------------
     def register(self, tablet: Maintained) -> None:
@@ -169,7 +169,7 @@ class Scheduler:
                 self._wake()
 
     def unregister(self, tablet: Maintained) -> None:
-        """Stop maintaining a tablet, and wait for its running actions (S4). Idempotent.
+        """Stop maintaining a tablet, and wait for its running actions. Idempotent.
 
         Called from within one of the tablet's own actions, it does not wait for that one.
         """
@@ -217,7 +217,7 @@ class Scheduler:
             with uninterrupted, self._condition:
                 self._wake()
 
-    # -- memory (S6) ---------------------------------------------------------------------------------------------------
+    # -- memory --------------------------------------------------------------------------------------------------------
     @property
     def memory_budget_bytes(self) -> int:
         return self._memory.budget_bytes
@@ -238,7 +238,7 @@ class Scheduler:
             self.recount()
 
     def note_scan(self) -> None:
-        """Note that a large scan has read a batch and has more to read. Merges wait for a burst of those (S12)."""
+        """Note that a large scan has read a batch and has more to read. Merges wait for a burst of those."""
         self._scan_bursts.note_scan(self._clock.now())
 
     def recount(self) -> None:
@@ -417,7 +417,7 @@ class Scheduler:
         best = partial(next_action, known, memory, self.policy, dice=self._dice,
                        is_scanning=self._scan_bursts.is_going_on(now))
         chosen = None
-        # Writers must not starve compactions (S11).
+        # Writers must not starve compactions.
         if not unwanted.kinds and now - self._flushing_since >= FLUSHES_ALONE_S:
             chosen = best(withheld={member: withheld[member].joined(_NO_FLUSHES) for member in known})
         chosen = chosen or best(withheld=withheld)
@@ -438,14 +438,14 @@ class Scheduler:
             return tablets[member], running
 
     def _note_choice(self, kind: Kind | None, memory: MemoryFacts, now: float) -> None:
-        """Keep track of how long flushes have gone on without a break (S11). The caller holds _choosing."""
+        """Keep track of how long flushes have gone on without a break. The caller holds _choosing."""
         if kind in FLUSHES:
             self._flushing_since = min(self._flushing_since, now)
         elif kind is None or (kind != "log_gc" and not memory.is_short):
             self._flushing_since = math.inf
 
     def _pause(self, running: RunningAction) -> bool:
-        """Wait for a moment if this thread's action is to pause, and return whether it was (S12)."""
+        """Wait for a moment if this thread's action is to pause, and return whether it was."""
         if not running.can_pause or not self._scan_bursts.is_going_on(self._clock.now()):
             return False
         with uninterrupted, self._condition:
@@ -478,7 +478,7 @@ class Scheduler:
             return tablets, withheld
 
     def _to_ask(self, now: float) -> list[RegisteredTablet]:
-        """Choose the tablets to poll in this round (S9). The caller holds the condition's lock."""
+        """Choose the tablets to poll in this round. The caller holds the condition's lock."""
         members = self._all()
         if len(members) <= LOOK_COUNT:
             return members
@@ -492,7 +492,7 @@ class Scheduler:
                                    *heapq.nlargest(HEAVIEST_COUNT, urgent, key=attrgetter("log_bytes")))))
 
     def _rest_s(self, member: RegisteredTablet, facts: TabletFacts | None, now: float) -> float:
-        """Return how long a tablet with nothing to do is not polled (S9)."""
+        """Return how long a tablet with nothing to do is not polled."""
         waits = [failure.until - now for *_, failure in member.all_failures()]
         if facts is not None:
             waits += [store.anchor.since + self.policy.maintenance.flush_after_s - facts.now for store in facts.stores]
@@ -520,7 +520,7 @@ class Scheduler:
     def _note_end(self, running: RunningAction, outcome: str, error: str, *, after_shortage: bool) -> None:
         with self._condition:
             if running not in self._running:
-                return                                  # a fork came in between (S7)
+                return                                  # a fork came in between
             self._running.remove(running)
             action, now = running.action, self._clock.now()
             seconds = now - running.started
@@ -533,7 +533,7 @@ class Scheduler:
             before = {key: f for key, f in member.failures.items() if f.until + _FORGET_AFTER_S > now}
             member.failures = {key: f for key, f in before.items() if key not in _units(action)}
             if outcome == "failed" and action.kind == "flush_deltas" and len(action.rowset_ids) > 1:
-                # Which rowset is at fault is not known yet, so each is tried at once (policies.P4).
+                # Which rowset is at fault is not known yet, so each is tried at once.
                 member.failures |= {key: Failure(error, attempts=0, until=now) for key in _units(action)}
             elif outcome != "done":
                 why = error or "there was nothing to do"
@@ -569,7 +569,7 @@ class Scheduler:
                     self._idle_s = self._interval_s
 
     def _flush(self) -> None:
-        """Flush for as long as memory is short and the other threads are busy with something else (S10)."""
+        """Flush for as long as memory is short and the other threads are busy with something else."""
         while True:
             with self._condition:
                 if self._stopped or not self._is_flush_blocked():
@@ -665,20 +665,20 @@ class Scheduler:
         return memory_json(self._memory.facts, self.is_full, self._waiting_count)
 
     def check(self) -> None:
-        """Verify S1, S2 and S6. Raises InternalError."""
+        """Verify the thread count, the memory total, and that no two actions overlap. Raises InternalError."""
         with self._condition:
             if len(self._threads) > self._thread_count:
-                raise InternalError(f"S1: the maintenance manager has {len(self._threads)} threads, but its limit is "
+                raise InternalError(f"the maintenance manager has {len(self._threads)} threads, but its limit is "
                                     f"{self._thread_count}")
             if self._memory.tablet_bytes != sum(member.memory_bytes for member in self._all()):
-                raise InternalError(f"S6: the maintenance manager's total of {self._memory.tablet_bytes} bytes is not "
+                raise InternalError(f"the maintenance manager's total of {self._memory.tablet_bytes} bytes is not "
                                     "the sum of its tablets' memory usage")
             claimed: dict[RegisteredTablet, Withheld] = {}
             for running in self._running:
                 action = running.action
                 before = claimed.get(running.member, Withheld())
                 if action.kind in before.kinds or before.rowset_ids & set(action.rowset_ids):
-                    raise InternalError(f"S2: {action.kind} of {action.target} runs concurrently with another "
+                    raise InternalError(f"{action.kind} of {action.target} runs concurrently with another "
                                         "maintenance operation that rewrites the same data")
                 _withhold(claimed, running.member, withheld_while_running(action))
 
@@ -721,7 +721,7 @@ def wait_for_dropped(tablet_id: str) -> None:
 
 
 def _forget_parent() -> None:
-    """Reset the schedulers in a forked child (S7), where the locks of the parent's other threads stay held."""
+    """Reset the schedulers in a forked child, where the locks of the parent's other threads stay held."""
     global _process_lock
     _process_lock = _thread.RLock()
     for scheduler in _schedulers:

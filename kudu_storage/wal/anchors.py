@@ -1,12 +1,12 @@
 """Log anchors: they keep log GC from removing operations that unflushed stores, readers or tablet copies need.
 
 An anchor at an index retains the segments that hold that operation and all later ones. Invariants:
-A1  Every held anchor is registered exactly once, under its index. A released anchor is either unregistered or in the
-    removal queue, which every call drains first.
-A2  No held anchor is below `floor`, so no anchor covers operations that log GC has removed.
-A3  `floor` never decreases.
-A4  Releasing never blocks, so finalizers and signal handlers may release anywhere, even while their thread holds the
-    lock. In that case they may also query the registry, but not register or move anchors.
+- Every held anchor is registered exactly once, under its index. A released anchor is either unregistered or in the
+  removal queue, which every call drains first.
+- No held anchor is below `floor`, so no anchor covers operations that log GC has removed.
+- `floor` never decreases.
+- Releasing never blocks, so finalizers and signal handlers may release anywhere, even while their thread holds the
+  lock. In that case they may also query the registry, but not register or move anchors.
 
 Thread-safe; never blocks on disk. May not touch: files, segments, the retention policy (retention.py).
 
@@ -237,16 +237,16 @@ class AnchorRegistry:
         return f"<AnchorRegistry {len(self)} held, floor {self.floor}, lowest {lowest!r}>"
 
     def check(self) -> None:
-        """Verify A1 and A2, raising InternalError. Must not run while another thread is releasing an anchor."""
+        """Verify the registered anchors and the floor, or raise InternalError. No other thread may be releasing one."""
         with _Change(self):
             for (index, serial), anchor in self._held.items():
                 if (anchor._index, anchor._serial) != (index, serial) \
                         or (anchor._registry() is not self and anchor not in tuple(self._dropped)):
-                    raise InternalError(f"A1: {anchor!r} is registered under the wrong index ({index}) or log")
+                    raise InternalError(f"{anchor!r} is registered under the wrong index ({index}) or log")
                 if index < self._floor:
-                    raise InternalError(f"A2: {anchor!r} is below index {self._floor}, up to which log GC has run")
+                    raise InternalError(f"{anchor!r} is below index {self._floor}, up to which log GC has run")
             if len({anchor._serial for anchor in self._held.values()}) != len(self._held):
-                raise InternalError("A1: an anchor is registered twice")
+                raise InternalError("an anchor is registered twice")
 
     # -- called by Anchor ----------------------------------------------------------------------------------------------
     def _move(self, anchor: Anchor, index: int) -> None:

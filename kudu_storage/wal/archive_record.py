@@ -2,10 +2,10 @@
 
 The record has files of its own beside the manifest, because earlier releases remove that one.
 
-E1  It never claims more than the archive was given. It may claim less, as on a full disk.
-E2  Its segment counts only while the log has that very file, so a truncation by any release voids the claim.
-E3  A record that is corrupt still says that the log has an archive.
-E4  A gap is recorded before archiving goes on behind it, and only a reset removes it.
+- It never claims more than the archive was given. It may claim less, as on a full disk.
+- Its segment counts only while the log has that very file, so a truncation by any release voids the claim.
+- A record that is corrupt still says that the log has an archive.
+- A gap is recorded before archiving goes on behind it, and only a reset removes it.
 """
 import contextlib
 import os
@@ -54,7 +54,7 @@ def read_record(directory: str | os.PathLike[str]) -> ArchiveRecord | None:
     if (data := _read(directory, ARCHIVE_RECORD)) is None:
         return None
     record = decode_checked(data, lambda fields: ArchiveRecord(*(fields[name] for name in ArchiveRecord._fields)))
-    return record or UNKNOWN       # A corrupt record still says that the log has an archive (E3).
+    return record or UNKNOWN       # A corrupt record still says that the log has an archive.
 
 
 def read_gap(directory: str | os.PathLike[str]) -> str | None:
@@ -70,7 +70,7 @@ def recorded_facts(directory: str | os.PathLike[str]) -> ArchiveFacts | None:
     with contextlib.suppress(KuduStorageError):
         if (record := read_record(directory)) is not None and record.sequence and read_gap(directory) is None:
             with open_segment(os.path.join(directory, segment_name(record.sequence))) as segment:
-                # A truncation may have replaced the segment that was archived (E2).
+                # A truncation may have replaced the segment that was archived.
                 if record == ArchiveRecord.up_to(segment, record.location, record.timeline):
                     return ArchiveFacts(record.location, record.sequence)
     return None if record is None else ArchiveFacts(record.location, 0)

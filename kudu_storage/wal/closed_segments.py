@@ -1,9 +1,9 @@
 """Knows the closed segments of an open log. It inspects the old ones only when their facts are needed. Read-only.
 
-O1  A bad segment, which is missing, corrupt or unreadable, fails only the readers of its operations. Its facts claim
-    all indexes between those of its neighbours, so that anchors retain it and no reader skips it.
-O2  Any later segment may replace an operation. So a reader inspects all of them, unless the log index has the operation
-    in the log's current term: Raft replaces none by one of the same term.
+- A bad segment, which is missing, corrupt or unreadable, fails only the readers of its operations. Its facts claim all
+  indexes between those of its neighbours, so that anchors retain it and no reader skips it.
+- Any later segment may replace an operation. So a reader inspects all of them, unless the log index has the operation
+  in the log's current term: Raft replaces none by one of the same term.
 """
 import contextlib
 import copy
@@ -146,7 +146,7 @@ class LazySegmentList(SegmentList):
             return self._newest.owner_of(index)
         self._closed.errors.clear()     # The files may have been restored.
         term, sequence = slot = self._slot(index)
-        # Raft replaces no operation by one of the same term, so later segments need no inspection (O2).
+        # Raft replaces no operation by one of the same term, so later segments need no inspection.
         if term == self._state["term"] and sequence in self._older[:-NEWEST_INSPECTED]:
             facts = self._facts_of(sequence)
             last = min(facts.last_index or 0, below - 1)
@@ -182,7 +182,7 @@ class LazySegmentList(SegmentList):
         return SegmentFacts(sequence, first, last, size) if first <= last else SegmentFacts(sequence, None, None, size)
 
     def _bounds_of(self, sequence: int) -> tuple[int, int]:
-        """Return the first and last index that a bad segment and its bad neighbours may hold (O1)."""
+        """Return the first and last index that a bad segment and its bad neighbours may hold."""
         closed, older = self._closed, self._older
         earlier = filter(None, map(closed.look, reversed(range(older.start, sequence))))
         later = itertools.chain(filter(None, map(closed.look, range(sequence + 1, older.stop))), self._newest)

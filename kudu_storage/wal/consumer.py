@@ -176,7 +176,7 @@ class Consumer(Iterator[Entry], AsyncIterator[Entry]):
         except NotFound:
             if not os.path.isdir(log._path) or self.name not in consumer_names(log._path):
                 raise
-        self._store_position(log, None)     # The file is lost (consumer_positions.C3).
+        self._store_position(log, None)     # The file is lost (consumer_positions.py).
         return take_turn(self._path)
 
     def _renew_turn(self) -> None:

@@ -3,11 +3,11 @@
 A consumer's position is the index of the first entry that it has not committed. It is in a hidden file of the log's
 directory (number_file.py), which Kudu ignores. Only a process that has the log open writes these files.
 
-C1  An anchor moves forward only after the position is durable, so a crash never leads to entries that are gone.
-C2  No position is above the next index. Positions move back before a truncation, and when a log that has lost its tail
-    is opened. Otherwise a consumer would skip the entries that reuse those indexes.
-C3  A consumer whose file is corrupt, or missing although the manifest names it, begins at the first retained entry. So
-    does one whose position is below that entry, which only an outdated file or a repair explains (C1).
+- An anchor moves forward only after the position is durable, so a crash never leads to entries that are gone.
+- No position is above the next index. Positions move back before a truncation, and when a log that has lost its tail is
+  opened. Otherwise a consumer would skip the entries that reuse those indexes.
+- A consumer whose file is corrupt, or missing although the manifest names it, begins at the first retained entry. So
+  does one whose position is below that entry, which only an outdated file or a repair explains.
 """
 import _thread
 import errno
@@ -60,7 +60,7 @@ def consumer_file(directory: str, name: str) -> NumberFile:
 
 
 def consumer_names(directory: str) -> list[str]:
-    """Return the sorted names of a log's consumers, also of those whose files are lost (C3). Raises DiskError."""
+    """Return the sorted names of a log's consumers, also of those whose files are lost. Raises DiskError."""
     with disk_errors("cannot read the log's directory", directory):
         files = {*os.listdir(directory), *(() if read_log_manifest(directory) else listed_names(directory))}
     names = {name.removeprefix(_PREFIX) for name in files if name.startswith(_PREFIX)}
@@ -80,7 +80,7 @@ def lags_of(files: dict[str, NumberFile], first_index: int, last_index: int) -> 
 def recover_position(file: NumberFile, position: int, disk: Disk) -> None:
     """Correct a position while the log is recovered, which must succeed on a full disk. Raises DiskError.
 
-    Without space the file is emptied. Its consumer may then begin at the first retained entry, and skips none (C2).
+    Without space the file is emptied. Its consumer may then begin at the first retained entry, and skips none.
     """
     try:
         file.write(position, disk)
@@ -150,7 +150,7 @@ class ConsumerPositions:
     def commit(self, name: str, position: int, is_current: Callable[[], bool]) -> bool:
         """Durably move a position forward. Returns False, and does nothing, unless `is_current()`.
 
-        That is asked where no truncation can move the position back, and where close() waits (C2).
+        That is asked where no truncation can move the position back, and where close() waits.
         """
         with uninterrupted, self._lock:
             if not is_current():
@@ -164,7 +164,7 @@ class ConsumerPositions:
             return True
 
     def reset(self, name: str, position: int) -> None:
-        """Durably set a position. Until then its anchor keeps the entries for both (C1). Raises NotFound, DiskError."""
+        """Durably set a position. Until then its anchor keeps the entries for both. Raises NotFound, DiskError."""
         with uninterrupted, self._lock:
             file, anchor = self._file(name), self._anchors[name]
             anchor.move_to(min(anchor.index, position))
@@ -174,7 +174,7 @@ class ConsumerPositions:
             anchor.move_to(position)
 
     def move_back(self, next_index: int) -> None:
-        """Durably lower the positions above `next_index` (C2)."""
+        """Durably lower the positions above `next_index`."""
         with self._lock:
             for name, file in self._files.items():
                 if file.highest > next_index or name in self._uncertain:

@@ -102,7 +102,7 @@ def _is_intact(kind: FileKind, path: str) -> bool:
 
 
 def listed_names(directory: str) -> set[str]:
-    """Return the hidden files that the format file names, which count only without a manifest (verdict.V2)."""
+    """Return the hidden files that the format file names, which count only without a manifest (verdict.py)."""
     with contextlib.suppress(DiskError, NewerVersion):      # The file's own state reports that.
         names = os.fsdecode(NumberFile(kinds.FORMAT.path(directory)).details).split()
         return {name for name in names if "/" not in name}

@@ -2,11 +2,11 @@
 
 Called under the log's mutex. retention.py decides what may be removed; this module removes the files.
 
-D1  All segments of a plan leave the log in one step, before the first file is removed. So readers, anchors and
-    consumers have the same first index wherever log GC fails or is killed. The next log GC removes the leftover files.
-D2  Files are removed oldest first, each durably before the next, so a crash leaves no gap.
-D3  A retained operation is durable before any segment leaves the log. A power loss could otherwise leave no segment.
-D4  Automatic log GC inspects old segments only up to the first that stays, so its result may not list all that do.
+- All segments of a plan leave the log in one step, before the first file is removed. So readers, anchors and consumers
+  have the same first index wherever log GC fails or is killed. The next log GC removes the leftover files.
+- Files are removed oldest first, each durably before the next, so a crash leaves no gap.
+- A retained operation is durable before any segment leaves the log. A power loss could otherwise leave no segment.
+- Automatic log GC inspects old segments only up to the first that stays, so its result may not list all that do.
 """
 import contextlib
 import errno
@@ -36,7 +36,7 @@ _is_automatic = ContextVar("is_automatic_log_gc", default=False)
 
 @contextlib.contextmanager
 def automatic_gc() -> Iterator[None]:
-    """Mark this thread's log GC as automatic (D4). It may pass through a subclass's gc(), which has no arguments."""
+    """Mark this thread's log GC as automatic. It may pass through a subclass's gc(), which has no arguments."""
     token = _is_automatic.set(True)
     try:
         yield
@@ -74,7 +74,7 @@ class Collector:
             plan_gc, anchors=self.anchors.holders(), durable_index=end_index, now_micros=time.time_ns() // 1000,
             archive=None if self.archive_facts is None else self.archive_facts())
         count = 2 if _is_automatic.get() and isinstance(segments, LazySegmentList) else len(segments)
-        # Old segments are inspected only up to the first that stays (D4).
+        # Old segments are inspected only up to the first that stays.
         while (skipped := len(segments) - count - NEWEST_INSPECTED) > 0:
             oldest = list(itertools.islice(segments, count))
             policy = replace(self.policy, segments_min=max(self.policy.segments_min - skipped, 1))
@@ -97,7 +97,7 @@ class Collector:
                         plan.keep)
 
     def leftovers(self, segments: SegmentList) -> dict[int, int]:
-        """Return the sizes of the files that an earlier log GC has left (D1), by sequence number, oldest first."""
+        """Return the sizes of the files that an earlier log GC has left, by sequence number, oldest first."""
         sizes, sequence = {}, next((facts.sequence for facts in segments), 0)
         while (sequence := sequence - 1) > 0 and (status := status_of(self.reading.path_of(sequence))) is not None:
             sizes[sequence] = status.st_size
@@ -117,7 +117,7 @@ class Collector:
         """Plan log GC and raise the anchor floor, so that no new anchor can invalidate the plan."""
         while True:
             plan = self.plan(segments, end_index)
-            if plan.remove and not self._retains_durable(plan):     # It may fail, so it precedes the floor (D3).
+            if plan.remove and not self._retains_durable(plan):     # It may fail, so it precedes the floor.
                 sync_log(self.reading.path, self.reading.writer, self.disk)
             if not plan.remove or plan.first_kept_index is None:
                 return plan
@@ -131,11 +131,11 @@ class Collector:
         return synced.sequence >= plan.keep[0].sequence and synced.op_index >= (plan.first_kept_index or 0)
 
     def _advance(self, first_sequence: int, closed: ClosedSegments) -> None:
-        """Make the log begin with this segment (D1)."""
+        """Make the log begin with this segment."""
         closed.forget_below(first_sequence)
 
     def _remove(self, sequences: list[int], first_kept_index: int = 0) -> None:
-        """Durably remove the files of the oldest segments (D2)."""
+        """Durably remove the files of the oldest segments."""
         if sequences:
             record_start(self.reading.path, sequences[-1] + 1, first_kept_index, self.disk)
             self._sync_directory()      # The previous log GC may have ended between a removal and its sync.

@@ -4,8 +4,8 @@ The native writer fills it while appending. The layout and rules are in docs/for
 
 The index is a hint. It is never synced while the log is written, so after a crash a slot may be missing, stale, or
 refer to a replaced operation. A reader must therefore check the OpId that it finds. Invariants:
-X1  read_slots() never raises because of a file: one that is missing, short or unreadable gives fewer slots.
-X2  After clear_above(), no slot lies beyond the log's end.
+- read_slots() never raises because of a file: one that is missing, short or unreadable gives fewer slots.
+- After clear_above(), no slot lies beyond the log's end.
 
 Does blocking I/O. May not touch: segments. Only the process that has the log open for writing may call clear_above()
 and remove_below().

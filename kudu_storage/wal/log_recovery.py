@@ -79,7 +79,7 @@ class Recovered:
 def recover(directory: str, disk: Disk, *, tablet_id: bytes | None = None, is_brief: bool = False) -> Recovered:
     """Find the end of the log in `directory`, truncating a torn tail. The caller holds the directory's lock.
 
-    With `is_brief`, old segments that the manifest covers are neither checked nor described (wal/survey.Y6).
+    With `is_brief`, old segments that the manifest covers are neither checked nor described (wal/survey.py).
 
     Raises:
         CorruptionError: Entries that were synced, or that valid ones follow, are corrupt or missing.

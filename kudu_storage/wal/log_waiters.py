@@ -1,10 +1,10 @@
 """Awaiting append tokens: one eventfd, signalled once per group commit, resolves the futures of durable operations.
 
 This module is imported when the first token is awaited, so a program without asyncio does not load it. Invariants:
-E1  Every loop with waiting futures polls the eventfd, through a descriptor of its own. The loop that reads it passes
-    the notification on to the others, so a loop that is blocked or stopped delays no other.
-E2  Futures are resolved, and readers removed, only in their loop's thread.
-E3  A descriptor is closed only when the log no longer writes to it and its loop no longer polls it.
+- Every loop with waiting futures polls the eventfd, through a descriptor of its own. The loop that reads it passes the
+  notification on to the others, so a loop that is blocked or stopped delays no other.
+- Futures are resolved, and readers removed, only in their loop's thread.
+- A descriptor is closed only when the log no longer writes to it and its loop no longer polls it.
 
 May not touch: files.
 """
@@ -150,7 +150,7 @@ class LoopWaiters(Waiters):
             self.hurry(binding)
 
     def _settle_others(self, own: _Binding, writer: LogWriter) -> None:
-        """Pass the notification on to the other loops (E1). The caller holds the lock."""
+        """Pass the notification on to the other loops. The caller holds the lock."""
         bindings = list(self._bindings.values())
         self._keep_only(next((binding for binding in bindings if binding.in_use), bindings[-1]), writer)
         for binding in list(self._bindings.values()):
@@ -204,7 +204,7 @@ class _Watch:
                 future.set_result(None)
         fd, self.fd = self.fd, -1
         if fd >= 0:
-            self._writer.forget(fd)         # The log must not write to a closed descriptor (E3).
+            self._writer.forget(fd)         # The log must not write to a closed descriptor.
             self._loop.remove_reader(fd)
             os.close(fd)
 

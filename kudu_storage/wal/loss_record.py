@@ -1,8 +1,8 @@
 """The one record of what a replica has lost, or may have, in its log's directory. Does blocking I/O.
 
-Q1  It is replaced atomically. On a full disk its one sector is overwritten, so a replica creates it when it opens.
-Q2  A corrupt record counts as that of a crashed machine. Opening the log warns of it, and the next write replaces it.
-Q3  Releases up to 0.6.0 had a marker for each fact. Only this module reads those, and its next write removes them.
+- It is replaced atomically. On a full disk its one sector is overwritten, so a replica creates it when it opens.
+- A corrupt record counts as that of a crashed machine. Opening the log warns of it, and the next write replaces it.
+- Releases up to 0.6.0 had a marker for each fact. Only this module reads those, and its next write removes them.
 """
 import contextlib
 import json
@@ -55,7 +55,7 @@ def _write(path: str, data: bytes, disk: Disk) -> None:
 
 
 def _read(directory: str) -> tuple[Losses, Losses | None, list[str]]:
-    """Return the losses, the intact record among them, and the markers of earlier releases that add to it (Q3)."""
+    """Return the losses, the intact record among them, and the markers of earlier releases that add to it."""
     root, tablet_id = os.path.dirname(os.path.dirname(os.path.abspath(directory))), os.path.basename(directory)
     try:
         stored = load_record(kinds.LOSSES, kinds.LOSSES.path(directory),
@@ -74,7 +74,7 @@ def _read(directory: str) -> tuple[Losses, Losses | None, list[str]]:
 
 
 def _in_outcomes(path: str) -> Losses:
-    """Two facts were in the name of a member there (consensus/replica/outcome_file.F3)."""
+    """Two facts were in the name of a member there (consensus/replica/outcome_file.py)."""
     def losses_of(fields: Any) -> Losses:
         extras: Any = next((json.loads(name[1:]) for name in fields["versions"] if name.startswith("\0")), {})
         return Losses(had_snapshot=bool(extras.get("had_snapshot")), group_id=int(extras.get("group_id", 0)))

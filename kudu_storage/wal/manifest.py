@@ -3,14 +3,15 @@
 Without it, lost entries look like a crash or like log GC. The layout is in docs/formats/wal.md, the writer's part in
 _native/wal/manifest.pyx, and the reasons are in decision 0036.
 
-M1  It never claims more than the disk has. A range grows after the sync of its entries, and needs no sync itself. It
-    shrinks durably before log GC or a truncation removes anything.
-M2  Records count only if they have the epoch of the first one. Each recovery and truncation starts an epoch, so that a
-    delayed process of a shared log cannot record entries that are gone.
-M3  It has the name of a temporary file. So Kudu and earlier releases, which would not keep M1, remove it before they
-    change the log.
-M4  A manifest that is corrupt or unreadable counts as none. One that must shrink and cannot be written is removed.
-M5  It names the log's consumers, so that a lost position does not look like a dropped consumer. M1 holds for them too.
+- It never claims more than the disk has. A range grows after the sync of its entries, and needs no sync itself. It
+  shrinks durably before log GC or a truncation removes anything.
+- Records count only if they have the epoch of the first one. Each recovery and truncation starts an epoch, so that a
+  delayed process of a shared log cannot record entries that are gone.
+- It has the name of a temporary file. So Kudu and earlier releases, which would not keep it true, remove it before they
+  change the log.
+- A manifest that is corrupt or unreadable counts as none. One that must shrink and cannot be written is removed.
+- It names the log's consumers, so that a lost position does not look like a dropped consumer. It never names one that
+  the disk lacks.
 """
 import contextlib
 import enum
@@ -96,12 +97,12 @@ class LogManifest(NamedTuple):
 
 # -- reading -----------------------------------------------------------------------------------------------------------
 def read_log_manifest(directory: str | os.PathLike[str], name: str = MANIFEST_NAME) -> LogManifest | None:
-    """Return the manifest of a log that may be in use, or None (M4). Raises DiskError for lack of descriptors."""
+    """Return the manifest of a log that may be in use, or None. Raises DiskError for lack of descriptors."""
     return _decode(_read(os.path.join(directory, name), 0, _RECORDS_BYTES))
 
 
 def recorded_consumers(directory: str) -> set[str]:
-    """Return the consumers that the manifest names (M5). Raises DiskError for lack of descriptors."""
+    """Return the consumers that the manifest names. Raises DiskError for lack of descriptors."""
     return set((_read_names(directory) or b"").decode(errors="replace").split())
 
 
@@ -182,7 +183,7 @@ def record_recovery(directory: str, recovered: LogManifest, disk: Disk) -> None:
     shrinks = previous is not None and (recovered.first_sequence != previous.first_sequence
                                         or recovered.synced[:2] < previous.synced[:2]
                                         or (previous.synced.op_index > 0 and not previous.synced.sequence))
-    size = _RECORDS_BYTES if exists(_path(directory)) else len(data)        # The consumers stay (M5).
+    size = _RECORDS_BYTES if exists(_path(directory)) else len(data)        # The consumers stay.
     _write_or_remove(directory, data[:size], disk, sync=shrinks, flags=os.O_CREAT)
 
 
@@ -207,7 +208,7 @@ def record_truncation(directory: str, index: int, disk: Disk) -> None:
 
 
 def record_sync(directory: str, before: LogManifest | None, end: Position, disk: Disk) -> None:
-    """Record a sync of all segments. `before` was read before `end` was taken (M2). Never raises."""
+    """Record a sync of all segments. `before` was read before `end` was taken. Never raises."""
     if before is not None and end.sequence and end > before.synced:
         with contextlib.suppress(DiskError):
             _write(directory, _record(before.epoch, end), _Slot.SYNCED, disk)

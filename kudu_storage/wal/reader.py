@@ -2,9 +2,9 @@
 
 The rules are Kudu's (consensus/log_util.cc, log_reader.cc; docs/formats/wal.md). Read-only. May not touch: rows,
 tablets, anything that writes. Invariants:
-S1  A segment counts as closed only if its last 12 bytes carry the footer magic. Any other segment is scanned.
-S2  A length from the file is checked against its limit and the file's size before it is used.
-S3  Nothing here decides what to do about corruption. It is reported with its position and what is intact before it.
+- A segment counts as closed only if its last 12 bytes carry the footer magic. Any other segment is scanned.
+- A length from the file is checked against its limit and the file's size before it is used.
+- Nothing here decides what to do about corruption. It is reported with its position and what is intact before it.
 """
 import itertools
 import os
@@ -113,7 +113,7 @@ class Segment:
         codec: Kudu's CompressionType number.
         notes: Oddities that are not errors.
         cipher: The cipher of an encrypted segment.
-        synced: How far its log is known to be synced (wal/survey.Y4).
+        synced: How far its log is known to be synced (wal/survey.py).
     """
 
     path: str
@@ -329,8 +329,8 @@ def open_segment(path: str | os.PathLike[str], *, ignore_footer: bool = False) -
     `ignore_footer` treats the segment as unclosed, whatever its end looks like, to salvage the entries before an
     unreadable footer.
 
-    Raises NotFound, DiskError, Truncated (also for an empty file), BlankSegment (see wal/survey.Y2),
-    ForeignFile, NewerVersion, Unsupported (an unknown codec), LimitExceeded, BadFormat, MissingKey.
+    Raises NotFound, DiskError, Truncated (also for an empty file), BlankSegment (see wal/survey.py), ForeignFile,
+    NewerVersion, Unsupported (an unknown codec), LimitExceeded, BadFormat, MissingKey.
     """
     name = os.fspath(path)
     fd = _open_file(name)

@@ -1,12 +1,12 @@
 """The log GC policy: which segments may be removed, and why each other one is retained. Pure.
 
 Invariants (together they make up W5):
-G1  Segments are removed only from the front, in order, so the remaining log has no gap.
-G2  The active segment is never removed, nor one with the last durable operation or a later one: after a restart the log
-    must still know its end.
-G3  A segment with an operation at or above an anchor is never removed, whatever the limits.
-G4  A retained segment lists all its reasons, not just the first. A removed one has none.
-G5  If the log has an archive, a segment that is not in it yet is never removed, nor any while it has a gap.
+- Segments are removed only from the front, in order, so the remaining log has no gap.
+- The active segment is never removed, nor one with the last durable operation or a later one: after a restart the log
+  must still know its end.
+- A segment with an operation at or above an anchor is never removed, whatever the limits.
+- A retained segment lists all its reasons, not just the first. A removed one has none.
+- If the log has an archive, a segment that is not in it yet is never removed, nor any while it has a gap.
 
 Kudu's rules are in consensus/log.cc (GetPrefixSizeToGC). Anchors and the last durable index correspond to its retention
 index for durability. A replica retains operations for its lagging peers with anchors too.
@@ -222,7 +222,7 @@ def _first_kept_index(removed: Sequence[SegmentFacts], kept: Sequence[SegmentFac
 
 
 def _order_of(segments: Sequence[SegmentFacts], first_kept: int, position: int) -> tuple[Reason, ...]:
-    """Return the reason for retaining a segment that follows the first retained one: removal is oldest first (G1)."""
+    """Return the reason for retaining a segment that follows the first retained one: removal is oldest first."""
     if position == first_kept:
         return ()
     return (Reason("order", f"wal-{segments[first_kept].sequence:09d}", detail="which is older, is retained"),)

@@ -1,7 +1,7 @@
 """Classifies the end of a segment's scan. Pure, except that it reads the bytes after the last entry.
 
-J1  A zero-filled or torn tail of an unclosed last segment is the normal end of a log, unless it was synced.
-J2  A problem that implies missing entries stops replay. A problem with the footer alone does not.
+- A zero-filled or torn tail of an unclosed last segment is the normal end of a log, unless it was synced.
+- A problem that implies missing entries stops replay. A problem with the footer alone does not.
 """
 from dataclasses import field
 

@@ -21,8 +21,8 @@ def rewrite_segment(segment: Segment, end_offset: int, tail: Iterable[bytes], di
                     target: str | None = None) -> None:
     """Durably and atomically replace what follows `end_offset` with `tail`. Raises DiskError or Truncated.
 
-    The copy of an encrypted segment has a new file key (files/encryption.E1). With `target`, the copy gets that path
-    and the key of that directory, and the segment stays.
+    The copy of an encrypted segment has a new file key. With `target`, the copy gets that path and the key of that
+    directory, and the segment stays.
     """
     target = target or segment.path
     directory = os.path.dirname(target)

@@ -2,8 +2,8 @@
 
 Each opening that writes leaves a segment. Log GC is overdue once the segments of OPENINGS_MAX of them are retained.
 
-U1  A program can take its anchors only after opening. So log GC at opening keeps what the previous opening anchored.
-U2  It also keeps the newest segments, in which the guests of a shared tablet's last owner look up their writes.
+- A program can take its anchors only after opening. So log GC at opening keeps what the previous opening anchored.
+- It also keeps the newest segments, in which the guests of a shared tablet's last owner look up their writes.
 """
 import contextlib
 import os
@@ -23,7 +23,7 @@ ANCHORED_NAME: Final = kinds.ANCHORED.name
 
 
 class AnchorRecord:
-    """The lowest index that a program has anchored while it had the log open (U1). Call it under the log's mutex."""
+    """The lowest index that a program has anchored while it had the log open. Call it under the log's mutex."""
 
     def __init__(self, directory: str, disk: Disk) -> None:
         self._file = NumberFile(os.path.join(directory, ANCHORED_NAME))

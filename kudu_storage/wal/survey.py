@@ -2,14 +2,14 @@
 
 It reads the manifest, headers and footers, and hardly any entries. Its callers only choose to raise or to report.
 
-Y1  Each file with a segment's name gets one verdict. Each verdict but "member", "blank" and "leftover" has a problem.
-Y2  A file is blank only if it and all later ones hold nothing but zeros. Otherwise its start was lost.
-Y3  The log may be in use, and so look wrong for a moment. The survey is repeated until its problems stay the same.
-Y4  Each member knows how far it was synced, so that no scan takes lost entries for a torn tail (W3).
-Y5  A file below the recorded start that does not connect to the log is a leftover, as in a copy that was updated
-    without deletions. The manifest must name a writer of the later segments, so that another log's costs no segment.
-Y6  A brief survey skips old segments that are all listed and that the manifest records as synced. It finds no problem:
-    if anything is amiss, all segments are surveyed.
+- Each file with a segment's name gets one verdict. Each verdict but "member", "blank" and "leftover" has a problem.
+- A file is blank only if it and all later ones hold nothing but zeros. Otherwise its start was lost.
+- The log may be in use, and so look wrong for a moment. The survey is repeated until its problems stay the same.
+- Each member knows how far it was synced, so that no scan takes lost entries for a torn tail (W3).
+- A file below the recorded start that does not connect to the log is a leftover, as in a copy that was updated without
+  deletions. The manifest must name a writer of the later segments, so that another log's costs no segment.
+- A brief survey skips old segments that are all listed and that the manifest records as synced. It finds no problem: if
+  anything is amiss, all segments are surveyed.
 """
 import contextlib
 import itertools
@@ -187,7 +187,7 @@ def survey_log(directory: str | os.PathLike[str], *, keeps_open: bool = False, i
         keeps_open: Use up to all descriptors of the process instead of half, because only they outlast log GC.
         is_strict: Also require what the log had when it was closed without a sync. Opening cannot, after a power loss.
         known, passed: For a reader that follows the log: the member that it has open, and the paths that it is past.
-        is_brief: Open only the first and the newest segments, if the manifest covers the others (Y6).
+        is_brief: Open only the first and the newest segments, if the manifest covers the others.
     """
     earlier: list[Problem] | None = None
     for attempt in range(1, _ATTEMPTS_MAX + 1):
@@ -301,7 +301,7 @@ def _arrange(files: list[SurveyedFile], known: SurveyedFile | None, skipped: ran
     survey.files.sort(key=lambda file: ((number := _number(survey, file)) is None, number or 0,
                                         file.left_out is not None))
     is_followed = False
-    for file in reversed(survey.files):     # A file of zeros that is followed by data has lost its start (Y2).
+    for file in reversed(survey.files):     # A file of zeros that is followed by data has lost its start.
         if file.verdict == "blank" and is_followed:
             file.verdict, file.error = "unreadable", _lost_start(file.file, file.error, "other segments follow")
         is_followed |= file.verdict in ("member", "unreadable") and _number(survey, file) is not None
@@ -394,7 +394,7 @@ def _used_numbers(survey: Survey) -> list[int]:
 
 
 def _without_leftovers(files: list[SurveyedFile], manifest: LogManifest, synced: Position) -> Survey | None:
-    """Survey the listed files again with their leftovers apart, or return None if they have none (Y5)."""
+    """Survey the listed files again with their leftovers apart, or return None if they have none."""
     start = count = sum(_is_below(file.file, manifest.first_sequence) for file in files)
     if not 0 < start < len(files) or files[start].file.sequence != manifest.first_sequence \
             or any(is_shortage(file.error) for file in files):      # A shortage says nothing about a file.
@@ -472,7 +472,7 @@ def _compare_end(survey: Survey, manifest: LogManifest, synced: Position) -> Non
     members = survey.members
     for file in survey.files:
         if file.segment is not None and file.verdict == "member":
-            file.segment.synced = synced        # No scan may take lost entries for a torn tail (Y4).
+            file.segment.synced = synced        # No scan may take lost entries for a torn tail.
             if file.error is None and (problem := _differs_from_synced(file.segment)) is not None:
                 survey.between.append(problem)
     first = max(_used_numbers(survey), default=manifest.first_sequence - 1) + 1

@@ -1,10 +1,10 @@
 """Tails a log within its process: existing entries first, then new ones as they are acknowledged.
 
-F1  Entries arrive once and in order. A reader that received an entry which has since been truncated or replaced gets an
-    error, and never an entry from another history.
-F2  Between two entries a reader holds nothing but its log, so it can be dropped anywhere, even by a cancelled task.
-F3  An event loop never waits for the disk here: entries that are not cached are read in its executor. Nor does it
-    wait for a thread or a process that is changing the files.
+- Entries arrive once and in order. A reader that received an entry which has since been truncated or replaced gets an
+  error, and never an entry from another history.
+- Between two entries a reader holds nothing but its log, so it can be dropped anywhere, even by a cancelled task.
+- An event loop never waits for the disk here: entries that are not cached are read in its executor. Nor does it wait
+  for a thread or a process that is changing the files.
 
 May not touch: files, except to read them.
 """
@@ -233,7 +233,7 @@ class LogFollower(Iterator[Entry], AsyncIterator[Entry]):
         def read(log: FollowedLog) -> list[Entry]:      # all or none: what fails halfway may have been replaced
             return list(self._entries(log, self._source_of(log), _PART_BYTES, cached_to if is_quick else sys.maxsize))
 
-        cached_to = log.writer.cached_to(self._index, _PART_BYTES)      # A quick read must end before a hole (F3).
+        cached_to = log.writer.cached_to(self._index, _PART_BYTES)      # A quick read must end before a hole.
         is_quick = cached_to >= self._index
         try:
             self._part.extend(await self._read(log, read, is_quick=is_quick))
@@ -241,7 +241,7 @@ class LogFollower(Iterator[Entry], AsyncIterator[Entry]):
             self._require_to_come(log, error)
 
     async def _read[T](self, log: FollowedLog, read: Callable[[FollowedLog], T], *, is_quick: bool) -> T:
-        """Call a function that changes nothing: in the loop's thread if it is quick and would not wait (F3)."""
+        """Call a function that changes nothing: in the loop's thread if it is quick and would not wait."""
         log.require_open()
         if is_quick and not log.writer.awaits_recovery:
             with uninterrupted:

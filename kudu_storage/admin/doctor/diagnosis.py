@@ -1,10 +1,10 @@
 """Explains the errors and warnings of ksck, and the problems that ksck does not look for. Pure.
 
- D1  There is a finding that is not a warning if ksck reports an error, if clients cannot write or read a tablet, if a
-     voter or a master could not take over, or if a policy of privileges is not in effect. A check that could not be
-     made is a warning.
- D2  Tablets that have one cause share one finding.
- D3  A step that can lose data says so, and follows one that does not.
+- There is a finding that is not a warning if ksck reports an error, if clients cannot write or read a tablet, if a
+  voter or a master could not take over, or if a policy of privileges is not in effect. A check that could not be made
+  is a warning.
+- Tablets that have one cause share one finding.
+- A step that can lose data says so, and follows one that does not.
 """
 from collections import defaultdict
 from collections.abc import Iterator

@@ -12,7 +12,7 @@ from kudu_storage.admin.placement import TableTablet
 from kudu_storage.common.opid import OpId
 from kudu_storage.protos import pb
 
-FAILED_PROBES_MAX: Final = 8        # of one kind on one server (doctor/probes.P3)
+FAILED_PROBES_MAX: Final = 8        # of one kind on one server; the others are then not tried
 REPAIR_LOGS: Final = Step(
     "If servers report a corrupt WAL, stop them. On each, run `kudu-storage wal repair WAL_DIR/wals/TABLET --out "
     "NEW`, with a `--from` for a copy of each other replica's log. Move the old directory out of `wals`, put the new "

@@ -1,11 +1,11 @@
 """Tries on each tablet what clients and its redundancy depend on, with RPCs that Kudu's servers have too.
 
- P1  Nothing is changed. The write has no columns, so a leader rejects it after the checks that stop real writes, and
-     before it is logged.
- P2  Each running voter is scanned at the present time of the leader's server. A follower can serve that snapshot only
-     if it has heard from its leader since, and has applied everything before.
- P3  A probe is repeated as a client would, for a limited time. After a few have failed on a server, the others of
-     their kind are not tried there, so that the time does not grow with the number of tablets.
+- Nothing is changed. The write has no columns, so a leader rejects it after the checks that stop real writes, and
+  before it is logged.
+- Each running voter is scanned at the present time of the leader's server. A follower can serve that snapshot only if
+  it has heard from its leader since, and has applied everything before.
+- A probe is repeated as a client would, for a limited time. After a few have failed on a server, the others of their
+  kind are not tried there, so that the time does not grow with the number of tablets.
 Runs on the event loop.
 """
 import asyncio

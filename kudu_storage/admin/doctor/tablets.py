@@ -1,7 +1,7 @@
 """The doctor's findings about tablet servers and tablets. Pure.
 
 Each unhealthy tablet is filed under its causes. A cause is a function that words a finding, and the servers that it
-concerns; all tablets with the same cause get one finding (diagnosis.D2).
+concerns; all tablets with the same cause get one finding (diagnosis.py).
 """
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence

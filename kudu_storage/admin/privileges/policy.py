@@ -1,14 +1,14 @@
 """Grants, and what they allow a user to do with a table. Pure.
 
-P1  Whatever no grant allows is denied, and no grant denies anything. So their order does not matter, and a table or
-    column that is renamed cannot escape a restriction.
-P2  ALL implies each action except DELEGATE_ADMIN.
-P3  Each action implies METADATA. CREATE does so only for free names and the user's own tables, so users can share a
-    namespace without seeing each other's tables.
-P4  A master decides on its event loop, for each table of a list. So no decision goes through all grants: the policy
-    indexes them, and a set of grants is a mask with a bit for each.
-P5  The user did not choose the temporary name of a table that is being restored, and it may match a grant for other
-    tables. So a grant counts only if it also covers the final name, except for the owner, who has the backup anyway.
+- Whatever no grant allows is denied, and no grant denies anything. So their order does not matter, and a table or
+  column that is renamed cannot escape a restriction.
+- ALL implies each action except DELEGATE_ADMIN.
+- Each action implies METADATA. CREATE does so only for free names and the user's own tables, so users can share a
+  namespace without seeing each other's tables.
+- A master decides on its event loop, for each table of a list. So no decision goes through all grants: the policy
+  indexes them, and a set of grants is a mask with a bit for each.
+- The user did not choose the temporary name of a table that is being restored, and it may match a grant for other
+  tables. So a grant counts only if it also covers the final name, except for the owner, who has the backup anyway.
 """
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
@@ -68,13 +68,13 @@ class Grant:
         return next((f"group {name!r}" for name, members in self.groups.items() if user in members), None)
 
     def implies(self, action: Action, *, is_own_or_free: bool) -> bool:
-        if action is Action.METADATA:       # CREATE does not reveal other users' tables (P3).
+        if action is Action.METADATA:       # CREATE does not reveal other users' tables.
             return is_own_or_free or self.actions != {Action.CREATE}
         return action in self.actions or (Action.ALL in self.actions and action is not Action.DELEGATE_ADMIN)
 
 
 class Policy:
-    """Grants, and the masks of those that have some property (P4).
+    """Grants, and the masks of those that have some property.
 
     Attributes:
         checksum: It is the same for files that differ only in their comments, layout or encoding. It is never 0.
@@ -118,7 +118,7 @@ class Privileges:
         possible = ((self._for_user | policy.for_owners if owns else self._for_user)
                     & policy.implying(action, is_own_or_free=owns or table.owner is None))
         if table.owner not in (None, self.user) and (final := name_after_restore(table.name)) != table.name:
-            # The temporary name may match a grant for other tables (P5).
+            # The temporary name may match a grant for other tables.
             possible &= policy.tables.matching(final or WILDCARD)
         return possible and possible & policy.tables.matching(table.name)
 

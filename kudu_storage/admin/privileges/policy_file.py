@@ -1,7 +1,7 @@
 """Reads and validates a policy file, which is in TOML.
 
-F1  An unknown key, action or group is an error, so a misspelling never changes what is granted.
-F2  No optional key restricts a grant. So a file that is cut off at any byte grants no more than the whole file does.
+- An unknown key, action or group is an error, so a misspelling never changes what is granted.
+- No optional key restricts a grant. So a file that is cut off at any byte grants no more than the whole file does.
 """
 import codecs
 import json
@@ -76,7 +76,7 @@ def _grant(name: str, section: object, all_groups: Mapping[str, frozenset[str]])
     _check_known(groups, all_groups, f"{what} has the undefined group")
     _check_known(map(str.lower, words), tuple(Action), f"{what} has the unknown action")
     actions = frozenset(Action(word.lower()) for word in words)
-    if Action.SELECT in actions and not columns:        # Otherwise a file that is cut off could grant more (F2).
+    if Action.SELECT in actions and not columns:        # Otherwise a file that is cut off could grant more.
         raise InvalidArgument(f"{what} has the action select, but no columns", advice='columns = ["*"] for all')
     if "columns" in fields and columns != [WILDCARD] and actions != {Action.SELECT}:
         raise InvalidArgument(f"{what} has columns, but only the action select can be limited to columns",

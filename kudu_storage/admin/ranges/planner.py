@@ -1,9 +1,9 @@
 """Decides which range partitions a policy adds and drops. Pure.
 
- N1  New ranges fill exactly what the existing ones leave uncovered, so a changed unit or time zone, or a user's own
-     range, causes no gap and no overlap.
- N2  A range is dropped only if it has both bounds, and all of it has expired by the earliest of the given clocks.
- N3  Ranges are added for each of the clocks, since any one may be the right one.
+- New ranges fill exactly what the existing ones leave uncovered, so a changed unit or time zone, or a user's own range,
+  causes no gap and no overlap.
+- A range is dropped only if it has both bounds, and all of it has expired by the earliest of the given clocks.
+- Ranges are added for each of the clocks, since any one may be the right one.
 Times are seconds since 1970. Ranges are pairs of encoded range keys, of which an empty one is unbounded.
 """
 from collections.abc import Collection, Iterable, Iterator
@@ -47,13 +47,13 @@ class Planner:
                                       + self.rules.describe_range(lower, upper))
 
     def missing(self, ranges: Collection[Bounds], clocks_s: Iterable[float]) -> list[Bounds]:
-        """Return the ranges to add, in order (N1, N3)."""
+        """Return the ranges to add, in order."""
         in_order = sorted(ranges)
         numbers = sorted({number for time_s in clocks_s for number in self._needed(time_s)})
         return [gap for number in numbers for gap in _gaps(in_order, self._key(number), self._key(number + 1))]
 
     def expired(self, ranges: Collection[Bounds], clocks_s: Iterable[float]) -> list[Bounds]:
-        """Return the ranges to drop, in order (N2)."""
+        """Return the ranges to drop, in order."""
         if self.policy.keep is None:
             return []
         cutoff = self._key(self._periods.number_at(min(clocks_s) - SKEW_S) - self.policy.keep)

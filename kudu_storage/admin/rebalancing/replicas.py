@@ -8,11 +8,11 @@ this order of priority:
  3. The locations have about the same number of a table's replicas per server, and of each of its ranges.
  4. Within a location, the servers' replica counts differ by at most one: for each range, each table, and in total.
 
- B1  Each step comes closer to one goal and costs none that has priority over it. So planning ends, and the layout that
-     a plan leads to needs no further move: rebalancing cannot oscillate.
- B2  A plan is the difference between the first layout and the last. A replica that several steps pass on is copied
-     only once.
- B3  The replicas that a server gets fit into its room together, whether or not those that it loses have left.
+- Each step comes closer to one goal and costs none that has priority over it. So planning ends, and the layout that a
+  plan leads to needs no further move: rebalancing cannot oscillate.
+- A plan is the difference between the first layout and the last. A replica that several steps pass on is copied only
+  once.
+- The replicas that a server gets fit into its room together, whether or not those that it loses have left.
 """
 import math
 from collections import Counter, defaultdict
@@ -119,7 +119,7 @@ class _Layout:
     def _count(self, tablet: TabletLayout, server: str, change: int) -> None:
         for length in range(len(tablet.group) + 1):
             self.counts[tablet.group[:length]][server] += change
-        if server not in tablet.servers:        # The replicas that leave may not have freed their space yet (B3).
+        if server not in tablet.servers:        # The replicas that leave may not have freed their space yet.
             self._room_bytes[server] -= change * tablet.size_bytes
         if tablet.is_movable:
             tablet_ids = self._movable[tablet.group, server][_cost(tablet, server)]
@@ -130,7 +130,7 @@ class _Layout:
 
 
 def _cost(tablet: TabletLayout, server: str) -> int:
-    """Moving a replica on that has only been planned is free (B2). Moving a leader also interrupts writes."""
+    """Moving a replica on that has only been planned is free. Moving a leader also interrupts writes."""
     return 0 if server not in tablet.servers else 2 if server == tablet.leader else 1
 
 
@@ -170,7 +170,7 @@ class _Planner:
         return [move for tablet_id in layout.moved for move in self._difference(tablet_id)]
 
     def _difference(self, tablet_id: str) -> Iterator[Move]:
-        """B2. Pairing servers of one machine or location keeps the tablet's placement valid between its moves."""
+        """Yield its moves. Pairing servers of one machine or location keeps the placement valid between them."""
         first, last = self._layout.first[tablet_id].servers, self._layout.servers[tablet_id]
         pairs = [(source, target) for source in first if source not in last for target in last if target not in first]
         paired: set[str] = set()
@@ -233,15 +233,15 @@ class _Planner:
         loads = sorted((_mean(counts, servers), servers) for servers in self._by_location.values())
         for high, sources in reversed(loads):
             for low, targets in loads:
-                # Between small locations, one replica could turn the imbalance around and make it no smaller (B1).
-                # A range tolerates one replica anywhere, or the table could never use its smallest location.
+                # Between small locations, one replica could turn the imbalance around and make it no smaller. A range
+                # tolerates one replica anywhere, or the table could never use its smallest location.
                 steps = 1 / len(sources), 1 / len(targets)
                 gain_min = max(steps) if len(group) > 1 else sum(steps) / 2
                 if high - low > max(self._goals.load_imbalance_threshold, gain_min) + 1e-9:
                     yield sources, targets
 
     def _can_spare(self, part: Group, sources: Sequence[str], targets: Sequence[str]) -> bool:
-        """Return whether a move of one of a range's replicas leaves the range balanced, or no worse than it is (B1)."""
+        """Return whether a move of one of a range's replicas leaves the range balanced, or no worse than it is."""
         counts = self._layout.counts[part]
         if not any(counts[server] for server in sources):
             return False

@@ -1,11 +1,11 @@
 """Plans the swaps of replicas that even out how full the tablet servers are. Pure.
 
- S1  A swap keeps each server's number of replicas, and leaves no table and no range less evenly spread. It follows the
-     rules for machines and locations. So it gives the planner in replicas.py nothing to undo.
- S2  Each swap lowers the sum of size ** 2 / capacity over the servers, so rounds come to an end. It does so by a
-     margin, so that a small change of the sizes does not reverse it.
- S3  The larger replica moves first, to a server that has room for it without counting on any deletion. The smaller
-     one then takes a part of the space that this has freed, so a nearly full server can be relieved too.
+- A swap keeps each server's number of replicas, and leaves no table and no range less evenly spread. It follows the
+  rules for machines and locations. So it gives the planner in replicas.py nothing to undo.
+- Each swap lowers the sum of size ** 2 / capacity over the servers, so rounds come to an end. It does so by a margin,
+  so that a small change of the sizes does not reverse it.
+- The larger replica moves first, to a server that has room for it without counting on any deletion. The smaller one
+  then takes a part of the space that this has freed, so a nearly full server can be relieved too.
 """
 import math
 from bisect import bisect_left
@@ -23,7 +23,7 @@ from kudu_storage.common.limits import MIB
 
 _SKEW_BYTES_MIN: Final = 4 * MIB    # between two servers; their logs alone make smaller differences
 _GAIN_BYTES_MIN: Final = MIB // 4   # between the two replicas of a swap
-_MARGIN: Final = 0.1                # A small change of the sizes must not reverse a swap (S2).
+_MARGIN: Final = 0.1                # A small change of the sizes must not reverse a swap.
 _size_of = attrgetter("size_bytes")
 
 
@@ -140,7 +140,7 @@ class SwapPlanner:
                 partners[group, needed].append(tablet)
         excess_bytes = self._loads.excess_bytes(fuller, emptier)
         for larger, needed in self._offers(fuller, emptier) if partners else ():
-            if larger.size_bytes > self._room_bytes[emptier]:  # It moves first, so it cannot count on a deletion (S3).
+            if larger.size_bytes > self._room_bytes[emptier]:  # It moves first, so it cannot count on a deletion.
                 return
             gain_bytes_min = max(_GAIN_BYTES_MIN, _MARGIN * larger.size_bytes, -self._usages[fuller].free_bytes)
             for group in _groups_of(larger):
@@ -148,12 +148,12 @@ class SwapPlanner:
                 index = bisect_left(tablets, larger.size_bytes - max(excess_bytes, gain_bytes_min), key=_size_of)
                 for smaller in tablets[max(index - 1, 0):index + 1]:
                     gain_bytes = larger.size_bytes - smaller.size_bytes
-                    # Twice the excess would only turn the imbalance around (S2).
+                    # Twice the excess would only turn the imbalance around.
                     if gain_bytes_min < gain_bytes < 2 * excess_bytes * (1 - _MARGIN):
                         yield abs(gain_bytes - excess_bytes) + _MARGIN * smaller.size_bytes, larger, smaller
 
     def _offers(self, source: str, target: str) -> Iterator[tuple[TabletLayout, Group]]:
-        """Yield the tablets that may move, each with the group from which a replica must come in return (S1)."""
+        """Yield the tablets that may move, each with the group from which a replica must come in return."""
         for tablet in self._movable[source].values():
             if self._machines.allows_move(tablet.servers, source, target) and (tablet.id, target) not in self._barred \
                     and keeps_placement(tablet.servers, source, target, self._locations):

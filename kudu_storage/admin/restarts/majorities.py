@@ -1,11 +1,11 @@
 """Decides from the doctor's evidence whether every Raft group keeps a working majority without some servers. Pure.
 
- M1  A voter counts only if it has shown that it keeps up with its leader and could succeed it. What could not be
-     checked does not count.
- M2  A majority must remain in each configuration that may be in force: the master's, and the committed and the pending
-     one of the leader.
- M3  A tablet that has a leader can have rows, even if the master has not listed it as started. It is new, so its
-     running voters count without a probe. One that has started after the survey is judged by its voters' servers.
+- A voter counts only if it has shown that it keeps up with its leader and could succeed it. What could not be checked
+  does not count.
+- A majority must remain in each configuration that may be in force: the master's, and the committed and the pending one
+  of the leader.
+- A tablet that has a leader can have rows, even if the master has not listed it as started. It is new, so its running
+  voters count without a probe. One that has started after the survey is judged by its voters' servers.
 """
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator, Set
@@ -125,7 +125,7 @@ class Majorities:
                       partial(self._replica_weakness, tablet), why_unchecked)
 
     def _unlisted_groups(self) -> Iterator[_Group]:
-        """Yield the new tablets that the master has not listed as started, which may have rows already (M3)."""
+        """Yield the new tablets that the master has not listed as started, which may have rows already."""
         def weakness(tablet_id: str, uuid: str) -> str | None:
             if why := self._server_weakness(uuid):
                 return why

@@ -1,10 +1,10 @@
 """Restarts a cluster's servers one at a time, each only while all of its Raft groups can do without it.
 
- S1  A server counts as restarted once it has the same UUID, another instance number, and has caught up. That the
-     operator's command has succeeded proves nothing.
- S2  The last check comes after a tablet server has begun to quiesce, and a quiescing voter does not count. So two
-     concurrent runs cannot stop two replicas of one tablet.
- S3  However a run ends, it takes back the maintenance mode and the quiescing that it began, or says that it could not.
+- A server counts as restarted once it has the same UUID, another instance number, and has caught up. That the
+  operator's command has succeeded proves nothing.
+- The last check comes after a tablet server has begun to quiesce, and a quiescing voter does not count. So two
+  concurrent runs cannot stop two replicas of one tablet.
+- However a run ends, it takes back the maintenance mode and the quiescing that it began, or says that it could not.
 """
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
@@ -121,12 +121,12 @@ class RollingRestart:
         # New tablets may have waited for the previous server's maintenance to end. The survey gives them time to start.
         if obstacles() or any(table.unstarted_count for table in self._evidence.tables.values()):
             await self._examine_until(f"{target} to be safe to stop", obstacles)
-        async with self._undo_log.undoing():        # However the run ends, the server returns to service (S3).
+        async with self._undo_log.undoing():        # However the run ends, the server returns to service.
             if target.kind == "tserver":
                 await self._withdraw(target, server)
             elif (leader := self._evidence.leader_master) is not None and leader.uuid == target.uuid:
                 await self._step_down(target, server)
-            # A quiescing voter does not count, so two runs cannot stop two replicas of one tablet (S2).
+            # A quiescing voter does not count, so two runs cannot stop two replicas of one tablet.
             await self._examine_until(f"{target} to be safe to stop", obstacles)
             before = (await server.status()).node_instance
             await restart(target)
@@ -179,7 +179,7 @@ class RollingRestart:
 
 
 async def _against_restarted(server: SingleServer, before: pb.NodeInstancePB) -> list[str]:
-    """Return why the server does not count as restarted. The command's success proves nothing (S1)."""
+    """Return why the server does not count as restarted. The command's success proves nothing."""
     try:
         now = (await server.status()).node_instance
     except ClusterError as error:

@@ -1,10 +1,10 @@
 """Claims, with which a running backup, restore or check keeps `expire` from deleting what it uses. Nothing waits.
 
-C1  A user writes its claim, and then looks whether the claimed backups still have their records. `expire` deletes
-    records, then lists the claims, and then the records again. So one of the two sees the other.
-C2  A claim has copies of those records, and also covers the packs whose names begin with its own.
-C3  `expire` removes the claim of a process that has ended, and one that is a day old. A backup that has lost its claim
-    withdraws its record and fails. So a wrong clock can cost one run, but no completed backup.
+- A user writes its claim, and then looks whether the claimed backups still have their records. `expire` deletes
+  records, then lists the claims, and then the records again. So one of the two sees the other.
+- A claim has copies of those records, and also covers the packs whose names begin with its own.
+- `expire` removes the claim of a process that has ended, and one that is a day old. A backup that has lost its claim
+  withdraws its record and fails. So a wrong clock can cost one run, but no completed backup.
 """
 import contextlib
 import os
@@ -46,7 +46,7 @@ def claimed(repository: Repository, home: Location, name: str, records: Sequence
 
 
 def read_claims(home: Location) -> list[BackupClaim]:
-    """List a name's claims. One that cannot be parsed is still being written, so its user has yet to look (C1)."""
+    """List a name's claims. One that cannot be parsed is still being written, so its user has yet to look."""
     claims = []
     for path in entries(home / CLAIMS):
         with contextlib.suppress(FileNotFoundError):

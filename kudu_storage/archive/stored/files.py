@@ -54,7 +54,7 @@ class Repository:
             if str(home.parent) in make_parents(home, model, self._disk):       # Other services may share the root.
                 set_mode(home.parent, stat.S_IMODE(home.parent.parent.stat().st_mode))
             restrict(home, model)
-            # Create it now, because expiry must work on a full disk (archive/expiry.X5).
+            # Create it now, because expiry must work on a full disk.
             for made in make_parents(home / RETIRED, model, self._disk):
                 restrict(made, model)
 

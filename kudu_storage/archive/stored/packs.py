@@ -1,10 +1,10 @@
 """Stores the files of a backup's directory in packs, which later backups share, and reads them back.
 
-P1  A pack never changes. Its digest is of the stored bytes, so it is verified without a key.
-P2  A piece is known by the digest of its plaintext, which only the index has. Packs and the index are encrypted if the
-    source is. An unpacked file has its own file key again, and so the very bytes that were verified.
-P3  A pack is shared only if it was just read and found intact, so one corrupt pack does not spoil later backups. At
-    least half of it must be needed, which bounds the dead space.
+- A pack never changes. Its digest is of the stored bytes, so it is verified without a key.
+- A piece is known by the digest of its plaintext, which only the index has. Packs and the index are encrypted if the
+  source is. An unpacked file has its own file key again, and so the very bytes that were verified.
+- A pack is shared only if it was just read and found intact, so one corrupt pack does not spoil later backups. At least
+  half of it must be needed, which bounds the dead space.
 """
 import contextlib
 import hashlib
@@ -136,7 +136,7 @@ class Packs:
                          [(at, count, _digest(read_at(stream.fileno(), cipher, count, at))) for at, count in ranges])
 
     def _share(self, base: Sequence[Pack], sizes: dict[str, int], index: _Index) -> Iterator[Pack]:
-        """Yield the packs that are worth sharing, and enter their pieces into the index (P3)."""
+        """Yield the packs that are worth sharing, and enter their pieces into the index."""
         places: defaultdict[str, dict[str, tuple[str, int]]] = defaultdict(dict)
         needed_bytes: Counter[str] = Counter()
         with contextlib.suppress(CorruptionError):

@@ -1,17 +1,17 @@
 """The rounds of a change stream on a cluster. Its rules are in changes/rounds.py.
 
- F1  A round's end is picked before the master lists the tablets, so no tablet with earlier rows is missed.
- F2  A server matches a scan's columns by name, and its schema may be newer than the one that the master reports during
-     an alteration. So a round that had events ends only when no alteration is in progress and the schema version is
-     unchanged. Otherwise the round is repeated, which replaces any values that came from the wrong column.
-     Replicas with an older schema are not read (cluster/tablet_scan.S10).
- F3  A scan that fails because a tablet or a column is gone repeats the round too. Other errors reach the consumer, and
-     its next call repeats the round.
- F4  A step that is cancelled loses nothing.
- F5  Memory holds one batch for each tablet that is being read.
- F6  Before a round's first event, each of its tablets is checked for lost operations (changes/rounds.N5). On our
-     servers that also shows that it can be read, so a consumer drops no range whose rows cannot be sent again.
- F7  Nor does it drop the range of a tablet that the catalog has lost (changes/rounds.N6).
+- A round's end is picked before the master lists the tablets, so no tablet with earlier rows is missed.
+- A server matches a scan's columns by name, and its schema may be newer than the one that the master reports during an
+  alteration. So a round that had events ends only when no alteration is in progress and the schema version is
+  unchanged. Otherwise the round is repeated, which replaces any values that came from the wrong column. Replicas with
+  an older schema are not read.
+- A scan that fails because a tablet or a column is gone repeats the round too. Other errors reach the consumer, and its
+  next call repeats the round.
+- A step that is cancelled loses nothing.
+- Memory holds one batch for each tablet that is being read.
+- Before a round's first event, each of its tablets is checked for lost operations (changes/rounds.py). On our servers
+  that also shows that it can be read, so a consumer drops no range whose rows cannot be sent again.
+- Nor does a consumer drop the range of a tablet that the catalog has lost (changes/rounds.py).
 Runs on the event loop.
 """
 import asyncio
@@ -117,7 +117,7 @@ class ChangeFeed:
     async def _look_up(self) -> Layout:
         """Ask the master for the table as it is now."""
         if self._schema is None or (found := await self._fetch()).table.schema != self._schema:
-            version = await self._settled_version()     # first, so that any later alteration has another (F2)
+            version = await self._settled_version()     # first, so that any later alteration has another
             found = await self._fetch()
             await self._require_no_lost_tablet(_layout_of(found))     # A restored catalog may name deleted tablets.
             await hear_from_leaders(self.cluster, self._table, ScanSpec(Schema(()), timeout_s=self._timeout_s),
@@ -148,7 +148,7 @@ class ChangeFeed:
     async def _begin(self) -> None:
         self._began_at = asyncio.get_running_loop().time()
         until = 0 if self.rounds.is_pinned else await self._pick_end()
-        layout = await self._look_up()      # The end is picked first, so that no tablet is missed (F1).
+        layout = await self._look_up()      # The end is picked first, so that no tablet is missed.
         await self._require_no_lost_tablet(layout)
         await self._require_safe_diff_scans(layout)
         if (checked := await self._check(until, layout)) is None:
@@ -160,7 +160,7 @@ class ChangeFeed:
                                           self._scan(round_, self._named(round_.in_full), is_diff=False)])
 
     async def _require_no_lost_tablet(self, layout: Layout) -> None:
-        """Raise HistoryDiverged if the round would drop a range that was not dropped (F7)."""
+        """Raise HistoryDiverged if the round would drop a range that was not dropped."""
         position = self.rounds.position
         vanished = await vanished_tablets(self.cluster, self._table, (position.tablets, position.new_tablets),
                                           position.timestamp or position.until, layout.tablets, self._timeout_s)
@@ -171,7 +171,7 @@ class ChangeFeed:
                                   "replaced by an empty one")
 
     async def _check(self, until: int, layout: Layout) -> Checked | None:
-        """Check the tablets of the next round (F6). Returns None if one of them was dropped meanwhile."""
+        """Check the tablets of the next round. Returns None if one of them was dropped meanwhile."""
         rounds, position = self.rounds, self.rounds.position
         try:
             checked = await self._watch.check(self._named(rounds.tablets_to_read(layout)), position.applied,
@@ -229,7 +229,7 @@ class ChangeFeed:
                 del reading.scans[0]
             else:
                 self.rounds.add_rows(block)
-        elif self.rounds.is_pinned and await self._was_altered():    # Values may have come from the wrong column (F2).
+        elif self.rounds.is_pinned and await self._was_altered():    # Values may have come from the wrong column.
             self._reading = None
         else:
             self.rounds.finish(round_)

@@ -4,10 +4,10 @@ and which have lost operations.
 The RPC is described in protos/kudu_storage/changes.proto. Each server is first sent a Ping that requires the feature,
 and one that declines never sees the RPC.
 
- H1  A wakeup is only a hint. A tablet is left out of a round only if a replica has said that it is unchanged.
- H2  A failed RPC raises no error. A row of the tablet is scanned, which retries or reports the error, and the server
-     that served it is asked again. Only a server that lacks the feature leaves a tablet unchecked.
- H3  Each server has at most one waiting RPC of a stream. It stays in flight during rounds.
+- A wakeup is only a hint. A tablet is left out of a round only if a replica has said that it is unchanged.
+- A failed RPC raises no error. A row of the tablet is scanned, which retries or reports the error, and the server that
+  served it is asked again. Only a server that lacks the feature leaves a tablet unchecked.
+- Each server has at most one waiting RPC of a stream. It stays in flight during rounds.
 Runs on the event loop.
 """
 import asyncio
@@ -163,7 +163,7 @@ class ChangeWatch:
         return checked
 
     async def _server_at(self, tablet: Tablet, until: int, timeout_s: float) -> TabletServer:
-        """Return a server that has just served a snapshot of the tablet (H2). Raises ClusterError."""
+        """Return a server that has just served a snapshot of the tablet. Raises ClusterError."""
         spec = ScanSpec(Schema(()), read_mode=AT_SNAPSHOT, snapshot=until, limit=1, timeout_s=timeout_s)
         scan = TabletScan(self._cluster, self._table, tablet, spec, Metrics(), set())
         try:
@@ -215,7 +215,7 @@ class ChangeWatch:
 
     async def _call(self, server: TabletServer, tablets: list[Tablet], since: int, until: int | None,
                     seen: Sequence[AppliedPoint] = ()) -> pb.WatchTabletsResponsePB | None:
-        """Send the RPC, and return its response, or None if it has failed (H2)."""
+        """Send the RPC, and return its response, or None if it has failed."""
         cluster, wait_s = self._cluster, _WAIT_S if until is None else _RESPONSE_S
         request = pb.WatchTabletsRequestPB(tablet_ids=[tablet.id.encode() for tablet in tablets], since=since,
                                            until=until, wait_ms=int(wait_s * 1000))

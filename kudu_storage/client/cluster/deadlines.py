@@ -1,8 +1,8 @@
 """Deadlines of operations, and the backoff between their attempts. Pure except for the random backoff.
 
- D1  No attempt, lookup or backoff lasts beyond the operation's deadline.
- D2  The backoff doubles from PAUSE_S_MIN to PAUSE_S_MAX, with a jitter of up to half, so that clients that failed
-     together do not retry together.
+- No attempt, lookup or backoff lasts beyond the operation's deadline.
+- The backoff doubles from PAUSE_S_MIN to PAUSE_S_MAX, with a jitter of up to half, so that clients that failed together
+  do not retry together.
 """
 import asyncio
 import random

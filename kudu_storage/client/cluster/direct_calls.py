@@ -3,9 +3,9 @@
 A task and its iterations of the event loop take longer than a server needs for a row. So the first attempt of a lookup
 or a small write is sent directly, and an ordinary response completes the operation in the socket's callback.
 
- C1  Everything else is left to the general coroutine, which adopts the attempt instead of sending it again. Errors,
-     retries and failover thus have one implementation.
- C2  An attempt without a response is adopted within DIRECT_S, since only the coroutine notices a server that hangs.
+- Everything else is left to the general coroutine, which adopts the attempt instead of sending it again. Errors,
+  retries and failover thus have one implementation.
+- An attempt without a response is adopted within DIRECT_S, since only the coroutine notices a server that hangs.
 """
 from typing import Final, Protocol
 
@@ -28,7 +28,7 @@ class DirectCall[Result](Protocol):
         """Complete the operation with the attempt's response, or return None if run() must look at it."""
 
     async def run(self) -> Result:
-        """Carry out the operation, starting from its first attempt if there is one (C1)."""
+        """Carry out the operation, starting from its first attempt if there is one."""
 
     def close(self) -> None:
         """Release what the operation holds, whether or not it has completed."""

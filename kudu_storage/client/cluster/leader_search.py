@@ -1,11 +1,11 @@
 """How a read finds its tablet's current leader. Any replica serves a scan, so a former leader gives no sign by itself.
 
- L1  The request requires the leader after a read barrier (kudu_storage/leader_reads.proto), and any other replica
-     refuses it. The read then tries the other replicas, which needs no master, and then the one that the master names.
- L2  Servers of Kudu and of kudu-storage 0.6 cannot check that, and say so by refusing the feature flag. Such a server
-     is read if the master has named it as the leader within a second, or has just failed to respond. A strict read
-     refuses it.
- L3  A local read requires the leader without a barrier, and settles for any replica if none that responds leads.
+- The request requires the leader after a read barrier (kudu_storage/leader_reads.proto), and any other replica refuses
+  it. The read then tries the other replicas, which needs no master, and then the one that the master names.
+- Servers of Kudu and of kudu-storage 0.6 cannot check that, and say so by refusing the feature flag. Such a server is
+  read if the master has named it as the leader within a second, or has just failed to respond. A strict read refuses
+  it.
+- A local read requires the leader without a barrier, and settles for any replica if none that responds leads.
 Runs on the event loop.
 """
 import asyncio
@@ -52,7 +52,7 @@ class LeaderChecks:
         self.lacking[server.uuid] = self._servers.channel(server.address).connection
 
     def is_lacking(self, server: TabletServer) -> bool:
-        """Whether the server is known to be unable to check that it leads (L2)."""
+        """Whether the server is known to be unable to check that it leads."""
         if server.uuid not in self.lacking:
             return False
         channel = self._servers.open_channel(server.address)
@@ -63,7 +63,7 @@ class LeaderChecks:
         return self._time() < self._masters_silent_until
 
     async def ask_masters(self, ask: Callable[[Deadline], Awaitable[object]], deadline: Deadline) -> None:
-        """Refresh locations without which the read can go on (L2, L3). Most of its time is left to it."""
+        """Refresh locations without which the read can go on. Most of its time is left to it."""
         if self.are_masters_silent:
             return
         try:
@@ -96,7 +96,7 @@ class LeaderChecks:
 
 
 class _Found(IntEnum):
-    """What a round has found out about a replica. A read that settles for a follower prefers the least (L3)."""
+    """What a round has found out about a replica. A read that settles for a follower prefers the least."""
 
     FOLLOWS_ANOTHER = 1
     NOTHING = 2
@@ -108,7 +108,7 @@ class _Found(IntEnum):
 class LeaderSearch:
     """One read's search for the leader of one tablet.
 
-    A round tries the cached leader, the other replicas, the leader that the master names, and a substitute (L3).
+    A round tries the cached leader, the other replicas, the leader that the master names, and a substitute.
 
     Attributes:
         has_missed_leader: A replica has refused the read or failed to respond.
@@ -190,7 +190,7 @@ class LeaderSearch:
         return exists
 
     def _best_substitute(self, what: str) -> TabletServer | None:
-        """Return the replica to read after a round without a leader, or None. Raises KuduNotSupported (L2)."""
+        """Return the replica to read after a round without a leader, or None. Raises KuduNotSupported."""
         tablet, leader = self._tablet, self._tablet.leader
         if self._level is ReadLevel.LOCAL:
             return min((server for server in tablet.replicas if self._found_of(server) is not _Found.FAILED),
@@ -213,7 +213,7 @@ class LeaderSearch:
         self._missed(server, _Found.FOLLOWS_ANOTHER if knows_leader else _Found.KNOWS_NO_LEADER)
 
     def unsupported_by(self, server: TabletServer) -> None:
-        """The server has refused the feature flag, so only the master can say whether it leads (L2)."""
+        """The server has refused the feature flag, so only the master can say whether it leads."""
         self._checks.note_lacking(server)
         self._may_be_outdated = True
 

@@ -1,12 +1,11 @@
 """Discovery of the leader master, and RPCs to it that fail over to a new leader.
 
- M1  All masters are asked in parallel, and the first that claims to be the leader is used. One that hangs costs
-     nothing.
- M2  Callers that look for the leader at the same time share one search.
- M3  The leader's response has the cluster's CA and a token, by which this client and tablet servers authenticate.
- M4  An RPC is retried until its deadline while masters are in an election, busy or down. An error's `repeated` says
-     that an earlier attempt may have been executed. That proves nothing: the attempt may never have reached a master.
- M5  A token that a master rejects is replaced, also during the search for the leader.
+- All masters are asked in parallel, and the first that claims to be the leader is used. One that hangs costs nothing.
+- Callers that look for the leader at the same time share one search.
+- The leader's response has the cluster's CA and a token, by which this client and tablet servers authenticate.
+- An RPC is retried until its deadline while masters are in an election, busy or down. An error's `repeated` says that
+  an earlier attempt may have been executed. That proves nothing: the attempt may never have reached a master.
+- A token that a master rejects is replaced, also during the search for the leader.
 Runs on the event loop.
 """
 import asyncio

@@ -1,11 +1,11 @@
 """A scan of a whole table in primary key order, which merges the ordered scans of its tablets.
 
- M1  Tablets whose keys may interleave form a group, and are read at the same time. If the range columns are a prefix of
-     the key, each range is a group, and the groups are read one after the other. Otherwise all tablets are one group.
- M2  Memory holds two batches for each tablet of one group. The more tablets it has, the smaller the batches are.
- M3  A server that is too busy to open a scanner may lack the memory that the group's other scanners hold. They are then
-     closed, and each further batch of the group comes from a new scanner at the same snapshot.
- M4  All state is in the object while a call waits, so a cancelled caller loses no rows.
+- Tablets whose keys may interleave form a group, and are read at the same time. If the range columns are a prefix of
+  the key, each range is a group, and the groups are read one after the other. Otherwise all tablets are one group.
+- Memory holds two batches for each tablet of one group. The more tablets it has, the smaller the batches are.
+- A server that is too busy to open a scanner may lack the memory that the group's other scanners hold. They are then
+  closed, and each further batch of the group comes from a new scanner at the same snapshot.
+- All state is in the object while a call waits, so a cancelled caller loses no rows.
 Runs on the event loop.
 """
 import asyncio
@@ -62,7 +62,7 @@ class MergedScan(TableScan):
         self._sources: list[_Source] = []       # for the first scans of `_reading`, which is the group
         self._merge: BlockMerge | None = None   # once each tablet of the group has a source
         self._group_size = 1
-        self._keeps_scanners = True             # False once a server is too busy for the group's open scanners (M3).
+        self._keeps_scanners = True             # False once a server is too busy for the group's open scanners.
         self._last_merged: ColumnBlock | None = None
         self._last_handed_out: ColumnBlock | None = None
 
@@ -132,7 +132,7 @@ class MergedScan(TableScan):
             self._waiting = deque(in_key_order(self._table.partition_schema, self._waiting or (), rest))
 
     def _interleave(self, one: Tablet, other: Tablet) -> bool:
-        """Whether two tablets are in one group (M1)."""
+        """Whether two tablets are in one group."""
         return (not self._table.partition_schema.has_ranges_in_key_order
                 or one.partition.range_start == other.partition.range_start)
 

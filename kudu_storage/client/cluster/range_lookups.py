@@ -1,8 +1,8 @@
 """get_range() on a cluster's table: an ordered scan of the tablets that may have keys of the range.
 
- G1  Kudu's servers accept only whole keys as bounds, so each bound becomes the least key that is not below it.
- G2  All tablets are read at one snapshot (cluster/table_scan.A1). A local read takes each tablet's latest rows.
- G3  The timeout covers the whole call, as for a lookup, and not each batch.
+- Kudu's servers accept only whole keys as bounds, so each bound becomes the least key that is not below it.
+- All tablets are read at one snapshot. A local read takes each tablet's latest rows.
+- The timeout covers the whole call, as for a lookup, and not each batch.
 Runs on the event loop.
 """
 import asyncio

@@ -1,8 +1,8 @@
 """The request tracker: request IDs that let a server's result tracker apply a retried write exactly once.
 
- Q1  A sequence number identifies one request until its caller has an outcome. Servers may forget the results below the
-     first incomplete number.
- Q2  All attempts of a request have the same sequence number, and increasing attempt numbers.
+- A sequence number identifies one request until its caller has an outcome. Servers may forget the results below the
+  first incomplete number.
+- All attempts of a request have the same sequence number, and increasing attempt numbers.
 Runs on the event loop.
 """
 import uuid

@@ -3,10 +3,10 @@
 Masters do not recognize a retried RPC. "Already present" may be the result of this client's earlier attempt, or the
 name may have been taken for years while that attempt never arrived.
 
- C1  The table is looked up before the first attempt. An error counts as success only if an attempt may have been
-     executed, and the table has since gone from the state that was seen to the one that was requested.
- C2  A retry changes the table that the first attempt meant, never another one that has its name by then.
- C3  An alteration that could succeed twice, with a different result, is not retried once the table has changed.
+- The table is looked up before the first attempt. An error counts as success only if an attempt may have been executed,
+  and the table has since gone from the state that was seen to the one that was requested.
+- A retry changes the table that the first attempt meant, never another one that has its name by then.
+- An alteration that could succeed twice, with a different result, is not retried once the table has changed.
 """
 from collections.abc import Sequence
 from typing import Any
@@ -135,7 +135,7 @@ def _definitions(schema: pb.SchemaPB) -> list[tuple[object, ...]]:
 
 
 def _may_reuse_a_column_name(request: pb.AlterTableRequestPB) -> bool:
-    """Whether one step renames a column, and another may give its old name to a second column (C3)."""
+    """Whether one step renames a column, and another may give its old name to a second column."""
     steps = request.alter_schema_steps
     return len(steps) > 1 and any(step.HasField("rename_column") or step.alter_column.delta.HasField("new_name")
                                   for step in steps)

@@ -1,16 +1,16 @@
 """A scan of a table, which reads its tablets one after the other or several at a time.
 
- A1  A snapshot scan reads all tablets at one timestamp, which the first server chooses. Clocks differ, so a scan of
-     the leaders first hears from those of the other tablets. Its timestamp is then after all acknowledged writes.
- A2  A scan that has failed stays failed: the rows of its other tablets would be an incomplete result.
- A3  Memory holds one batch for each tablet that is being read, however large the table is.
- A4  Only RPCs are read ahead. Waits and retries run within next_batch(), so a reader's pause uses up no timeout.
- A5  Tablets whose responses have arrived are read round-robin.
- A6  A tablet whose server is too busy to open a scanner waits until another tablet is done. Retrying it at once could
-     wait for memory that this scan's other scanners hold.
- A7  A cached map may have tablets that were dropped before the scan began. A scan that meets one goes on with the
-     current tablets, unless it has returned rows of a dropped one: those would be a part of their range.
- A8  A scan asks the master first if it may match a range that the cached map lacks. A local scan goes on without it.
+- A snapshot scan reads all tablets at one timestamp, which the first server chooses. Clocks differ, so a scan of the
+  leaders first hears from those of the other tablets. Its timestamp is then after all acknowledged writes.
+- A scan that has failed stays failed: the rows of its other tablets would be an incomplete result.
+- Memory holds one batch for each tablet that is being read, however large the table is.
+- Only RPCs are read ahead. Waits and retries run within next_batch(), so a reader's pause uses up no timeout.
+- Tablets whose responses have arrived are read round-robin.
+- A tablet whose server is too busy to open a scanner waits until another tablet is done. Retrying it at once could wait
+  for memory that this scan's other scanners hold.
+- A cached map may have tablets that were dropped before the scan began. A scan that meets one goes on with the current
+  tablets, unless it has returned rows of a dropped one: those would be a part of their range.
+- A scan asks the master first if it may match a range that the cached map lacks. A local scan goes on without it.
 Runs on the event loop.
 """
 import asyncio
@@ -68,7 +68,7 @@ async def _recent_map(cluster: Cluster, table: TableInfo, spec: ScanSpec) -> Tab
 
 
 async def hear_from_leaders(cluster: Cluster, table: TableInfo, spec: ScanSpec, tablets: Sequence[Tablet]) -> None:
-    """Advance the client's latest timestamp past all acknowledged writes of the tablets (A1). Raises ClusterError."""
+    """Advance the client's latest timestamp past all acknowledged writes of the tablets. Raises ClusterError."""
     # A scan without columns needs the privilege to read them all.
     probe = ScanSpec(spec.columns.project(spec.columns.names[:1]), limit=0, timeout_s=spec.timeout_s,
                      level=spec.level if spec.level is ReadLevel.STRICT else ReadLevel.CONFIRMED)
@@ -150,11 +150,11 @@ class TableScan:
         self.cluster, self._table = cluster, table
         self._limit = None if spec.limits_each_tablet else spec.limit
         self._at_once = 1 if (spec.by_key and not interleaved) or self._limit is not None else at_once
-        self._deferred_count = 0                        # by which fewer tablets are read at a time (A6)
+        self._deferred_count = 0                        # by which fewer tablets are read at a time
         if tablets is not None and spec.merges:
             tablets = in_key_order(table.partition_schema, tablets, spec)
         self._waiting: deque[Tablet] | None = None if tablets is None else deque(tablets)
-        self._cached_map: TabletMap | None = None       # that gave the tablets, if it is older than the scan (A7)
+        self._cached_map: TabletMap | None = None       # that gave the tablets, if it is older than the scan
         self._with_rows: set[str] = set()               # the IDs of the tablets that have given rows
         self.has_ended = False                          # next_batch() has returned None after the last row
         self._reading: list[TabletScan] = []            # the least recently read is first
@@ -211,7 +211,7 @@ class TableScan:
         self._is_open = True
 
     async def _replace_dropped(self, failed: Tablet) -> bool:
-        """Go on with the table's current tablets after one was not found (A7). Returns False if the scan must fail."""
+        """Go on with the table's current tablets after one was not found. Returns False if the scan must fail."""
         before = self._cached_map
         if before is None or not failed.is_gone:
             return False
@@ -311,7 +311,7 @@ class TableScan:
         return None
 
     async def _next_in_turn(self, deadline: Deadline) -> TabletScan:
-        """Return the first scan that need not wait for a response (A5). If all must, return the one waiting longest."""
+        """Return the first scan that need not wait for a response. If all must, return the one waiting longest."""
         scans, pending = self._reading.copy(), self._pending()
         if len(pending) == len(scans) > 1:
             await asyncio.wait(pending, timeout=min(PATIENCE_S, deadline.left_s), return_when=asyncio.FIRST_COMPLETED)

@@ -1,24 +1,24 @@
 """A scan of one tablet: the scanner on a server, its batches, and failover to another replica.
 
- S1  The next batch is requested while the previous one is being used, so server and client work in parallel.
- S2  A response that was read ahead can wait indefinitely: its timeout starts when the reader asks for it.
- S3  A scan that has returned no row yet restarts on another replica. A fault-tolerant (ordered) scan resumes after its
-     last row, at the same snapshot. Any other fails with an error that says so, since a reader must get each row once.
-     Only the reader of a lookup (`ScanSpec.keys`) accepts a row twice, so that scan always restarts.
- S4  A server that rejected an RPC as too busy did not execute it, so the same scanner is asked again.
- S5  A scan that leaves its timestamp to the leader finds the current one (leader_search.py). Its latest rows include
-     this client's writes even without a read barrier: a server that may lack the last one is told to wait for it.
- S6  A server that hangs is abandoned while there is still time to try another.
- S7  A replica that cannot open a scanner for now, for example because it has not caught up with the snapshot, is
-     retried only after the other eligible replicas. So is a follower that keeps waiting for the snapshot.
- S8  A caller that is cancelled loses nothing: the RPC stays in flight, and the next call takes its response.
- S9  A scanner is kept alive from its first response until its last one or close().
- S10 A replica matches columns by name in its own schema, which may lag even if it has the snapshot. If the snapshot is
-     before `schema_time`, each replica must first serve a row at that time.
- S11 On Kudu's servers a stored NaN equals every number. Unless the request shows that the server is ours, the columns
-     of floating-point comparisons are read too, and those are evaluated again. The server then gets no limit.
- S12 Only a snapshot can be read in key order, and a new one needs a majority. So a local scan of the latest rows in key
-     order first asks the replica for the latest snapshot that it has.
+- The next batch is requested while the previous one is being used, so server and client work in parallel.
+- A response that was read ahead can wait indefinitely: its timeout starts when the reader asks for it.
+- A scan that has returned no row yet restarts on another replica. A fault-tolerant (ordered) scan resumes after its
+  last row, at the same snapshot. Any other fails with an error that says so, since a reader must get each row once.
+  Only the reader of a lookup (`ScanSpec.keys`) accepts a row twice, so that scan always restarts.
+- A server that rejected an RPC as too busy did not execute it, so the same scanner is asked again.
+- A scan that leaves its timestamp to the leader finds the current one (leader_search.py). Its latest rows include this
+  client's writes even without a read barrier: a server that may lack the last one is told to wait for it.
+- A server that hangs is abandoned while there is still time to try another.
+- A replica that cannot open a scanner for now, for example because it has not caught up with the snapshot, is retried
+  only after the other eligible replicas. So is a follower that keeps waiting for the snapshot.
+- A caller that is cancelled loses nothing: the RPC stays in flight, and the next call takes its response.
+- A scanner is kept alive from its first response until its last one or close().
+- A replica matches columns by name in its own schema, which may lag even if it has the snapshot. If the snapshot is
+  before `schema_time`, each replica must first serve a row at that time.
+- On Kudu's servers a stored NaN equals every number. Unless the request shows that the server is ours, the columns of
+  floating-point comparisons are read too, and those are evaluated again. The server then gets no limit.
+- Only a snapshot can be read in key order, and a new one needs a majority. So a local scan of the latest rows in key
+  order first asks the replica for the latest snapshot that it has.
 Runs on the event loop.
 """
 import asyncio
@@ -109,7 +109,7 @@ class ScanSpec:
         return self.read_mode == AT_SNAPSHOT and self.snapshot is None and self.selection == LEADER_ONLY
 
     def doubtful(self, schema: Schema) -> list[Predicate]:
-        """Return the predicates that the client may have to evaluate (S11). `schema` is the table's."""
+        """Return the predicates that the client may have to evaluate. `schema` is the table's."""
         return [one for one in self.predicates if may_match_nan(schema, one)] + nan_filters(
             schema, self.wire_predicates)
 
@@ -126,7 +126,7 @@ class TabletScan:
     """Reads one tablet, batch by batch.
 
     Args:
-        refusing: UUIDs of the servers that have refused to open a scanner (S7). The tablets of a scan share the set.
+        refusing: UUIDs of the servers that have refused to open a scanner. The tablets of a scan share the set.
     """
 
     def __init__(self, cluster: Cluster, table: TableInfo, tablet: Tablet, spec: ScanSpec,
@@ -143,9 +143,9 @@ class TabletScan:
         self._rows = 0                              # handed out
         self._columnar = True
         self._propagated = 0                        # the timestamp that the scan was opened with
-        self._awaited = 0                           # the timestamp of the write that the server must wait for (S5)
+        self._awaited = 0                           # the timestamp of the write that the server must wait for
         self._refusing = refusing
-        self._search: LeaderSearch | None = None    # while the scan needs the leader (S5)
+        self._search: LeaderSearch | None = None    # while the scan needs the leader
         if spec.selection == LEADER_ONLY and spec.snapshot is None:
             self._search = LeaderSearch(cluster, tablet, ReadLevel.CONFIRMED if spec.level is ReadLevel.LOCAL
                                         and not spec.is_local else spec.level)
@@ -317,7 +317,7 @@ class TabletScan:
             else:
                 raise self._cluster.refusal(error) from error
         elif self._scanner and (next_ := after_call(error)) in (Next.AGAIN, Next.AUTHENTICATE):
-            # The server has not executed the RPC, so the same scanner is asked again (S4).
+            # The server has not executed the RPC, so the same scanner is asked again.
             await self._cluster.after_failure(next_, error, self.tablet, server, self._table, deadline, what)
         else:
             await self._go_on_after(after_call(error), self._cluster.refusal(error), server, deadline, what)
@@ -334,12 +334,12 @@ class TabletScan:
 
     @property
     def _reads_snapshot(self) -> bool:
-        """Whether a replica first waits until it has all rows, so that a follower is as good as the leader (S5)."""
+        """Whether a replica first waits until it has all rows, so that a follower is as good as the leader."""
         return self.snapshot is not None or self.spec.read_mode != LATEST
 
     @property
     def _can_move(self) -> bool:
-        """Whether the scan may go on with another scanner (S3)."""
+        """Whether the scan may go on with another scanner."""
         return self.spec.by_key or bool(self.spec.keys) or not self._rows
 
     async def _choose(self, deadline: Deadline, what: str) -> TabletServer:
@@ -354,7 +354,7 @@ class TabletScan:
         return server
 
     async def _after_refusal(self, server: TabletServer, trouble: ClusterError, deadline: Deadline, what: str) -> None:
-        """Prepare to try another replica after one has refused the scan (S7).
+        """Prepare to try another replica after one has refused the scan.
 
         If no replica is left, back off and ask the master: the leader may have been partitioned and replaced.
         """
@@ -454,7 +454,7 @@ class TabletScan:
 
     async def _ask_for_schema_time(self, server: TabletServer, new: pb.NewScanRequestPB,
                                    deadline: Deadline | None) -> Answer:
-        """Scan one row without columns, which waits until the replica has applied the table's alterations (S10)."""
+        """Scan one row without columns, which waits until the replica has applied the table's alterations."""
         probe = pb.NewScanRequestPB(tablet_id=new.tablet_id, read_mode=AT_SNAPSHOT, limit=1,
                                     snap_timestamp=self.spec.schema_time,
                                     propagated_timestamp=self._propagated or None,
@@ -463,7 +463,7 @@ class TabletScan:
 
     async def _ask_for_latest_snapshot(self, server: TabletServer, new: pb.NewScanRequestPB, flags: Sequence[int],
                                        deadline: Deadline | None) -> Answer:
-        """Scan one row in the mode in which the replica chooses a snapshot that it has already (S12)."""
+        """Scan one row in the mode in which the replica chooses a snapshot that it has already."""
         probe = copy(new)
         probe.read_mode, probe.order_mode, probe.limit = YOUR_WRITES, _UNORDERED, 1
         return await self._probe(server, probe, flags, deadline)
@@ -538,7 +538,7 @@ class TabletScan:
         return flags
 
     def _plan_recheck(self, doubtful: list[Predicate]) -> None:
-        """Choose the columns of the next scanner, and the predicates that the client evaluates again (S11)."""
+        """Choose the columns of the next scanner, and the predicates that the client evaluates again."""
         self._columns, self._recheck = self.spec.columns, None
         if doubtful:
             names = list(dict.fromkeys([*self.spec.columns.names, *(one.column for one in doubtful)]))
@@ -548,7 +548,7 @@ class TabletScan:
 
     async def _go_on_after(self, next_: Next, trouble: ClusterError, server: TabletServer, deadline: Deadline,
                            what: str) -> None:
-        """Prepare another attempt (S3), or raise the trouble."""
+        """Prepare another attempt, or raise the trouble."""
         had_scanner = bool(self._forget_scanner())
         if next_ is Next.FAIL:
             raise trouble

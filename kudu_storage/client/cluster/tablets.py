@@ -1,15 +1,15 @@
 """The meta cache: tablet locations, and the routing of rows to tablets. `Locations` fetches them from the master.
 
- T1  A table's map is replaced entirely when tablets were added or dropped, and a tablet's replicas when they moved.
- T2  A map may be stale at any time. A server that no longer has the tablet says so, and the caller looks it up again.
- T3  A range may have its own hash schema, which only the table's metadata shows. So each map is built with metadata
-     that was fetched after the tablets.
- T4  Rows that no range covers are looked up once more, in a map fetched after the write began: a range may have been
-     added.
- T5  A hash bucket that the catalog has lost gets a stand-in, which fails every operation that needs it. Otherwise a
-     scan would return a part of the table as if it were all.
- T6  A map takes several RPCs, between which a range may be added or dropped. So tablets that do not fit the metadata
-     are listed again, until two lists are equal.
+- A table's map is replaced entirely when tablets were added or dropped, and a tablet's replicas when they moved.
+- A map may be stale at any time. A server that no longer has the tablet says so, and the caller looks it up again.
+- A range may have its own hash schema, which only the table's metadata shows. So each map is built with metadata that
+  was fetched after the tablets.
+- Rows that no range covers are looked up once more, in a map fetched after the write began: a range may have been
+  added.
+- A hash bucket that the catalog has lost gets a stand-in, which fails every operation that needs it. Otherwise a scan
+  would return a part of the table as if it were all.
+- A map takes several RPCs, between which a range may be added or dropped. So tablets that do not fit the metadata are
+  listed again, until two lists are equal.
 """
 import asyncio
 from collections import defaultdict
@@ -34,7 +34,7 @@ from kudu_storage.schema.partition import BUCKET_BYTES, Partition
 _LEADER: Final = 1              # kudu.consensus.RaftPeerPB.Role
 # Between two questions who leads: what a writer waits at most once an election has ended.
 ELECTION_PAUSE_S: Final = 0.1
-_MISSING: Final = "missing-"    # and the partition key make the ID of a stand-in (T5)
+_MISSING: Final = "missing-"    # and the partition key make the ID of a stand-in
 _PAGE: Final = 5000             # tablets a call; some 150 bytes each
 
 
@@ -79,7 +79,7 @@ class TabletMap:
     def __init__(self, table: TableInfo, tablets: Sequence[Tablet], made_at: float) -> None:
         self.tablets = tuple(tablets)
         self.made_at = made_at              # by the loop's clock
-        self.table = table                  # as the master described it after the tablets (T3)
+        self.table = table                  # as the master described it after the tablets
         self.partition_schema = table.partition_schema
         self.router = router_of(table, self.tablets)
 
@@ -143,7 +143,7 @@ class Locations:
 
     async def _list(self, table: TableInfo, deadline: Deadline) -> tuple[TableInfo, list[Tablet]]:
         tablets: dict[str, Tablet] = {}
-        while True:     # A range may be added or dropped between the RPCs (T6).
+        while True:     # A range may be added or dropped between the RPCs.
             earlier, tablets = tablets, {}
             async for response in location_pages(self._masters, table.id, deadline):
                 for tablet in _tablets_of(response, len(tablets)):
@@ -174,7 +174,7 @@ class Locations:
     async def find_again(self, tablet: Tablet, deadline: Deadline) -> bool:
         """Refresh the tablet's replicas from the master. Returns False if it does not know the tablet.
 
-        Raises ClusterError for a stand-in (T5).
+        Raises ClusterError for a stand-in.
         """
         if tablet.id.startswith(_MISSING):
             self._forget_maps_with(tablet)

@@ -1,10 +1,10 @@
 """Finds out why tablets have left a table: their range was dropped, they were replaced, or the catalog has lost them.
 
- V1  A master remembers deleted tablets, unless it cleans up their metadata. So an unknown tablet is lost only if the
-     master cannot have forgotten it since it was last seen. Our masters say what they have forgotten. Any other is
-     asked for its reserve time, and if it does not tell, an unknown tablet counts as dropped.
- V2  A deposed master does not know the tablets that its successor has created, so a loss is confirmed first.
- V3  Kudu has no codes for the reasons. Its masters and ours use the same words.
+- A master remembers deleted tablets, unless it cleans up their metadata. So an unknown tablet is lost only if the
+  master cannot have forgotten it since it was last seen. Our masters say what they have forgotten. Any other is asked
+  for its reserve time, and if it does not tell, an unknown tablet counts as dropped.
+- A deposed master does not know the tablets that its successor has created, so a loss is confirmed first.
+- Kudu has no codes for the reasons. Its masters and ours use the same words.
 Runs on the event loop.
 """
 import asyncio
@@ -50,7 +50,7 @@ async def vanished_tablets(cluster: Cluster, table: TableInfo, earlier: Sequence
         return Vanished([], [])
     deadline = Deadline(timeout_s)
     found = await _ask(cluster, table, gone, seen_at, deadline)
-    while found.lost:       # A deposed master does not know its successor's tablets (V2).
+    while found.lost:       # A deposed master does not know its successor's tablets.
         leader = await _confirmed_leader(cluster, deadline)
         found = await _ask(cluster, table, gone, seen_at, deadline)
         if cluster.masters.known_leader is leader:
@@ -72,14 +72,14 @@ async def _ask(cluster: Cluster, table: TableInfo, tablet_ids: list[str], seen_a
             tablet_ids=[one.encode() for one in tablet_ids[first:first + _TABLETS_PER_RPC]])
         request.MergeFromString(pb.ForgottenTabletsPB(table_id=table.id.encode()).SerializeToString())
         response = await cluster.masters.call("GetTabletLocations", request, deadline)
-        # Kudu has no codes for the reasons, only words (V3).
+        # Kudu has no codes for the reasons, only words.
         reasons = {error.tablet_id.decode(): error.status.message.lower() for error in response.errors}
         found.replaced.extend(one for one, reason in reasons.items() if "replaced by" in reason)
         if unknown := [one for one, reason in reasons.items() if reason.startswith("unknown tablet")]:
             forgotten = pb.ForgottenTabletsPB.FromString(response.SerializeToString())
             if (forgotten.deleted_before < seen_s if forgotten.HasField("deleted_before")
                     else await _is_within_reserve(cluster, seen_s, deadline)):
-                # The master cannot have forgotten them, so they are lost (V1).
+                # The master cannot have forgotten them, so they are lost.
                 found.lost.extend(unknown)
     return found
 

@@ -2,7 +2,7 @@
 
 On Kudu's servers NaN equals every number. So NaN is never sent, and a comparison with it matches no row, as everywhere
 else in this package. Rows that hold NaN still match each comparison for equal or greater numbers on such a server,
-which no predicate can prevent; see cluster/tablet_scan.S11.
+which no predicate can prevent, so cluster/tablet_scan.py evaluates them again.
 """
 import math
 import struct

@@ -3,11 +3,11 @@
 Servers handle the requests of one connection concurrently, and a request that is rejected by a busy server or during a
 leader change is retried later. Without ordering, an earlier value of a row could therefore overwrite a later one.
 
- O1  Batches are routed in the order in which they were submitted.
- O2  A batch's operations are sent to a tablet after those of the previous batch have a response. Those that must be
-     routed again keep their slot until they have one. The rows that no range covers have a queue too.
- O3  After operations with an unknown outcome, nothing more is sent to their tablet: they might still be applied later.
- O4  A row keeps its queue only while the tablets stay the same. A batch for other tablets waits for all earlier ones.
+- Batches are routed in the order in which they were submitted.
+- A batch's operations are sent to a tablet after those of the previous batch have a response. Those that must be routed
+  again keep their slot until they have one. The rows that no range covers have a queue too.
+- After operations with an unknown outcome, nothing more is sent to their tablet: they might still be applied later.
+- A row keeps its queue only while the tablets stay the same. A batch for other tablets waits for all earlier ones.
 Runs on the event loop.
 """
 import asyncio
@@ -25,7 +25,7 @@ class WriteSlot:
         self._ended: asyncio.Future[ClusterError | None] = asyncio.get_running_loop().create_future()
 
     async def begin(self) -> ClusterError | None:
-        """Wait for the batch before this one. If that one's outcome is unknown, returns the reason (O3)."""
+        """Wait for the batch before this one. If that one's outcome is unknown, returns the reason."""
         before, self._before = self._before, None       # else the whole stream would be kept
         return None if before is None else await before.ended()
 
@@ -47,7 +47,7 @@ class WriteOrder:
         self._tablet_ids: list[str] = []
 
     async def route_with(self, tablets: TabletMap) -> None:
-        """Wait until slots may be taken for this map (O4). Raises the ClusterError of an unknown outcome (O3)."""
+        """Wait until slots may be taken for this map. Raises the ClusterError of an unknown outcome."""
         if (tablet_ids := [tablet.id for tablet in tablets.tablets]) != self._tablet_ids:
             for slot in self._last.values():
                 if (lost := await slot.ended()) is not None:

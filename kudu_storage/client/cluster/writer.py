@@ -1,13 +1,13 @@
 """Routing of row operations to their tablets: one Write RPC for each tablet, all in flight together.
 
- B1  Each operation of a batch has exactly one outcome: it was applied, a server rejected it, or it is lost with the
-     error of its RPC. A lost operation may still have been applied, which the error's class shows (KuduTimedOut).
- B2  A request keeps its request ID through all attempts, so a server executes it at most once.
- B3  Rows whose tablet no longer exists are routed again, with a newer map.
- B4  An atomic batch is sent only if one tablet has all of its rows.
- B5  A request with conditions, or for a table with a version column, requires the feature flag CONDITIONAL_WRITES.
-     A statement's conditions take another form for a leader that lacks a flag (write_conditions.py).
- B6  Nothing is sent to a replica that has not yet responded to a write that was given up (attempts.py).
+- Each operation of a batch has exactly one outcome: it was applied, a server rejected it, or it is lost with the error
+  of its RPC. A lost operation may still have been applied, which the error's class shows (KuduTimedOut).
+- A request keeps its request ID through all attempts, so a server executes it at most once.
+- Rows whose tablet no longer exists are routed again, with a newer map.
+- An atomic batch is sent only if one tablet has all of its rows.
+- A request with conditions, or for a table with a version column, requires the feature flag CONDITIONAL_WRITES. A
+  statement's conditions take another form for a leader that lacks a flag (write_conditions.py).
+- Nothing is sent to a replica that has not yet responded to a write that was given up (attempts.py).
 Runs on the event loop. A batch must not change until its write has ended.
 """
 import asyncio
@@ -99,7 +99,8 @@ class Writer:
 
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
-        self._overdue: dict[Attempt, str] = {}      # B6, with the ids of their tablets
+        # the writes that were given up and have no response yet, with the ids of their tablets
+        self._overdue: dict[Attempt, str] = {}
 
     def drop_overdue(self) -> None:
         """Cancel the RPCs of the writes that were given up, so that closing their connections does not wait."""
@@ -188,7 +189,7 @@ class Writer:
     # -- routing and retries -------------------------------------------------------------------------------------------
     async def _write_atomic(self, table: TableInfo, batch: RowBatch, written: Written, newer_than: float,
                             deadline: Deadline) -> Written:
-        """Route an atomic batch with a newer map. Raises InvalidArgument if it spans tablets (B4), or ClusterError."""
+        """Route an atomic batch with a newer map. Raises InvalidArgument if it spans tablets, or ClusterError."""
         while True:
             tablets = await self._cluster.locations.map_of(table, deadline, newer_than=newer_than)
             parts, uncovered = tablets.router.split(batch)
@@ -205,7 +206,7 @@ class Writer:
 
     async def _write_rest(self, table: TableInfo, batch: RowBatch, tablets: TabletMap, left: list[int],
                           uncovered: list[int], written: Written, began_at: float, deadline: Deadline) -> Written:
-        """Route the operations again whose tablet is gone, or that no range of this map covers (B3)."""
+        """Route the operations again whose tablet is gone, or that no range of this map covers."""
         if left and written.conditions is not None and written.conditions.is_atomic:
             return await self._write_atomic(table, batch, written, max(tablets.made_at, began_at), deadline)
         while left or uncovered:
@@ -369,7 +370,7 @@ def _note_verdicts(response: pb.WriteResponsePB, part: RoutedRows, written: Writ
 
 
 def _abort_rest(positions: Iterable[int], written: Written) -> None:
-    """Give an error to the operations of a failed atomic batch that have none of their own (B1)."""
+    """Give an error to the operations of a failed atomic batch that have none of their own."""
     failed = {one.position for one in written.refused}
     written.refused += [Refused(position, statuses.ABORTED, NOT_APPLIED) for position in positions
                         if position not in failed]

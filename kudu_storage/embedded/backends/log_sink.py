@@ -1,10 +1,10 @@
 """Adapts a Log to an embedded tablet's port (tablet/stores/ports.py): it begins terms and appends their operations.
 
-G1  A term, with this server's vote for itself, is durable before its first operation is queued.
-G2  The server leads without asking a peer only if it is the configuration's only voter.
-G3  A COMMIT gets no sync of its own while writes go on. In a log that syncs each group, it is written with the next
-    operation, by a flush, or after COMMIT_DELAY_S. A crash before that loses nothing: opening commits the operation,
-    and the segment's header tells a replay without metadata that it is committed.
+- A term, with this server's vote for itself, is durable before its first operation is queued.
+- The server leads without asking a peer only if it is the configuration's only voter.
+- A COMMIT gets no sync of its own while writes go on. In a log that syncs each group, it is written with the next
+  operation, by a flush, or after COMMIT_DELAY_S. A crash before that loses nothing: opening commits the operation, and
+  the segment's header tells a replay without metadata that it is committed.
 """
 import contextlib
 from collections import deque
@@ -52,7 +52,7 @@ class WalSink:
         # COMMITs that may not be in the log yet, oldest first; None: there was no place for it. Under the lock.
         self._commits: deque[tuple[LogToken | None, bytes]] = deque()
         self._commits_lock = StepLock("appending a COMMIT to the log")
-        self._is_lazy = log._backend.writable().options.durability == FSYNC       # Only a sync is worth sparing (G3).
+        self._is_lazy = log._backend.writable().options.durability == FSYNC       # Only a sync is worth sparing.
         self._timer = IdleTimer(COMMIT_DELAY_S)
 
     def lead(self) -> int:
@@ -63,7 +63,7 @@ class WalSink:
         message.current_term, message.voted_for = term, self._uuid
         write_consensus_metadata(self._cmeta_path, message, disk=self._disk)
         self.log.term = term
-        cast(LocalBackend, self.log._backend).note_sole_voter()     # A replay then needs no COMMIT (G3).
+        cast(LocalBackend, self.log._backend).note_sole_voter()     # A replay then needs no COMMIT.
         return term
 
     def next_index(self) -> int:
@@ -175,10 +175,10 @@ class WalSink:
         with uninterrupted:
             try:
                 self._timer.cancel()
-                with contextlib.suppress(KuduStorageError), self._commits_lock:     # A lost COMMIT is no error (G3).
+                with contextlib.suppress(KuduStorageError), self._commits_lock:     # A lost COMMIT is no error.
                     self._append_lost()
                     self.log.writer.flush()
-                with contextlib.suppress(KuduStorageError):     # read_times.P1 holds
+                with contextlib.suppress(KuduStorageError):     # A stale bound of the read times is only too high.
                     self._read_times.close()
                 self.log.close()
             finally:
@@ -198,7 +198,7 @@ def _is_lost(token: LogToken | None) -> bool:
 
 
 def check_one_voter(metadata: ConsensusMetadata, server_uuid: str, path: str) -> None:
-    """Raises Unsupported unless the server is the only voter (G2)."""
+    """Raises Unsupported unless the server is the only voter."""
     voters = [peer.uuid for peer in metadata.voters]
     if voters != [server_uuid]:
         raise Unsupported(f"the replica's configuration has the voters {', '.join(voters) or 'none'}; this server is "

@@ -1,15 +1,14 @@
 """Opens a tablet for writing in this process, for `Tablet` or for the owner of a shared tablet.
 
-B1  Opening first recovers the log (a torn tail is truncated and synced), then replays it. The log is not rewritten
-    (internals/tablet.C5).
-B2  Operations without a COMMIT are committed and applied before any read, as on a server that is the only voter: a new
-    term begins, its NO_OP becomes durable, and then they are applied in order. Each gets its COMMIT.
-B3  New stores get ids above all ids in the superblock and the log (internals/tablet.C4).
-B4  The data directories are locked with Kudu's locks, and the log with this package's, so only one process, ours or
-    Kudu's, uses them at a time. Within this process, the tablets of a file system share its block store.
-B5  The first tablet to open deletes the blocks that a crashed operation provably left behind (internals/tablet.C1).
-B6  Opening, creating and closing are atomic with respect to signals: a handler's exception is raised after they finish,
-    or during replay, in which case the tablet is closed. It ends the waits in close(), but closing completes.
+- Opening first recovers the log (a torn tail is truncated and synced), then replays it. The log is not rewritten.
+- Operations without a COMMIT are committed and applied before any read, as on a server that is the only voter: a new
+  term begins, its NO_OP becomes durable, and then they are applied in order. Each gets its COMMIT.
+- New stores get ids above all ids in the superblock and the log.
+- The data directories are locked with Kudu's locks, and the log with this package's, so only one process, ours or
+  Kudu's, uses them at a time. Within this process, the tablets of a file system share its block store.
+- The first tablet to open deletes the blocks that a crashed operation provably left behind.
+- Opening, creating and closing are atomic with respect to signals: a handler's exception is raised after they finish,
+  or during replay, in which case the tablet is closed. It ends the waits in close(), but closing completes.
 """
 import contextlib
 from collections.abc import Callable

@@ -1,16 +1,16 @@
 """A read-only tablet: a fixed view of files that another process may be writing, or that no process can write.
 
-O1  Nothing is created, locked or changed.
-O2  A view's files are consistent: the superblock and the log directory are the same before the first byte and after the
-    last byte is read. If a writer replaced either meanwhile, the view is taken again. Otherwise later operations in the
-    log could be mistaken as contained in, or missing from, the superblock's stores.
-O3  For a sole voter, every intact operation in the log counts, as when the tablet is opened for writing, because the
-    writer may have acknowledged it. For a replica with peers, only operations with a COMMIT count, unless the caller
-    knows from the peers' logs that the last operation is committed.
-O4  A writer deletes the files that it has rewritten, unaware of this view. A reader that comes too late gets
-    ViewOutdated, never wrong rows. Scans opened before refresh() continue on their old view while its files exist.
-O5  refresh() never changes a snapshot, because only timestamps up to the view's newest operation are accepted. An
-    operation in flight could still get any later timestamp, whatever the clock says.
+- Nothing is created, locked or changed.
+- A view's files are consistent: the superblock and the log directory are the same before the first byte and after the
+  last byte is read. If a writer replaced either meanwhile, the view is taken again. Otherwise later operations in the
+  log could be mistaken as contained in, or missing from, the superblock's stores.
+- For a sole voter, every intact operation in the log counts, as when the tablet is opened for writing, because the
+  writer may have acknowledged it. For a replica with peers, only operations with a COMMIT count, unless the caller
+  knows from the peers' logs that the last operation is committed.
+- A writer deletes the files that it has rewritten, unaware of this view. A reader that comes too late gets
+  ViewOutdated, never wrong rows. Scans opened before refresh() continue on their old view while its files exist.
+- refresh() never changes a snapshot, because only timestamps up to the view's newest operation are accepted. An
+  operation in flight could still get any later timestamp, whatever the clock says.
 """
 import threading
 from collections.abc import Callable
@@ -61,7 +61,7 @@ from kudu_storage.wal.log import Log
 
 
 class _Replaced(Exception):
-    """The writer replaced a file while the view was being taken (O2)."""
+    """The writer replaced a file while the view was being taken."""
 
 
 class SharedBlocks:
@@ -131,7 +131,7 @@ class FixedRows(TabletRows):
         return self.applied_timestamp + 1
 
     def snapshot_at(self, timestamp: int, timeout: Duration | None = None) -> Snapshot:
-        """Return the snapshot at a time that the view covers (O5). Raises InvalidArgument."""
+        """Return the snapshot at a time that the view covers. Raises InvalidArgument."""
         if timestamp < 0:
             raise InvalidArgument(f"{timestamp} is not a valid hybrid timestamp")
         if timestamp > self.now():
@@ -150,11 +150,11 @@ def _readable(rowset: DiskRowSet) -> FlushedRowSet:
 
 def take_rows(roots: ServerRoots, tablet_id: str, cache: BlockCache, history_seconds: int | None, *,
               shared: SharedBlocks | None = None, committed: OpId | None = None) -> FixedRows:
-    """Return the tablet's current state (O2).
+    """Return the tablet's current state.
 
     Args:
         shared: Supplies the block manager. Closing the result then closes it for all views.
-        committed: An operation that is known to be committed. It counts if the log ends with it (O3).
+        committed: An operation that is known to be committed. It counts if the log ends with it.
     """
     tries = Attempts(roots.wal_root)
     while True:

@@ -1,10 +1,10 @@
 """The log block containers of a backup, in which blocks keep their ids (docs/formats/blocks.md).
 
-K1  A data file is written once, by the backup that creates it. Later backups share it by a hard link, each with a
-    metadata file of its own, so nothing of the previous backup changes and no keystream is used twice.
-K2  A block that the backup does not need has a DELETE record. Its space is freed after the previous backup is gone, and
-    only if no other copy has a link to the file.
-K3  A data file that is mostly dead space is not shared again, so backups stay bounded where no holes can be punched.
+- A data file is written once, by the backup that creates it. Later backups share it by a hard link, each with a
+  metadata file of its own, so nothing of the previous backup changes and no keystream is used twice.
+- A block that the backup does not need has a DELETE record. Its space is freed after the previous backup is gone, and
+  only if no other copy has a link to the file.
+- A data file that is mostly dead space is not shared again, so backups stay bounded where no holes can be punched.
 """
 import contextlib
 import os
@@ -156,7 +156,7 @@ class BackupContainers:
                 del self._containers[container]
 
     def free_dead_space(self) -> None:
-        """Punch holes into the published backup (K2). A failure only wastes space (K3)."""
+        """Punch holes into the published backup. A failure only wastes space."""
         disk = self._staged.disk
         for container in self._containers:
             path = os.path.join(self._destination.path, DATA, container.name + DATA_SUFFIX)

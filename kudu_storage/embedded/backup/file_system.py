@@ -1,8 +1,8 @@
 """Backs up tablets of one file system into a single root. docs/internals/backup.md has the protocol.
 
-A1  A block counts only if the tablet's superblock still listed it after it was read. The writer deletes a block only
-    after a superblock without it, and a deleted block reads as zeros.
-A2  If a pinned superblock has lost a block, the tablet is pinned again, and only the missing blocks are copied.
+- A block counts only if the tablet's superblock still listed it after it was read. The writer deletes a block only
+  after a superblock without it, and a deleted block reads as zeros.
+- If a pinned superblock has lost a block, the tablet is pinned again, and only the missing blocks are copied.
 """
 import contextlib
 import os
@@ -166,7 +166,7 @@ class _TabletsBackup:
                                 can_reuse=self._can_reuse)
 
     def copy(self, containers: BackupContainers) -> list[PinnedTablet]:
-        """Copy blocks and segments until each tablet is complete as of one moment (A2)."""
+        """Copy blocks and segments until each tablet is complete as of one moment."""
         done: dict[str, PinnedTablet] = {}
         for attempt in range(TRIES):
             is_together = attempt < _ROUNDS_TOGETHER
@@ -213,7 +213,7 @@ class _TabletsBackup:
                     watch.refresh()
                     live = set(block_ids(watch.superblock))
                 if block_id not in live:
-                    containers.forget(block_id)     # A deleted block reads as zeros (A1).
+                    containers.forget(block_id)     # A deleted block reads as zeros.
                 elif failure is not None:
                     raise failure
 

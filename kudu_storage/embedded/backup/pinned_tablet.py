@@ -1,10 +1,10 @@
 """Pins the files of a tablet that another process may be writing, as a crash at one moment could have left them.
 
-T1  The superblock is the same before the log is listed and after its end is fixed. So the log has every COMMIT that the
-    superblock's stores need, and none that only a later superblock explains (held_files.H1).
-T2  The consensus metadata and the bound of the read timestamps are no older than the log.
-T3  The log's record of the latest generation is kept only if it shows that the superblock is outdated
-    (superblock_age.A2). Without it, the backup of such a source could pass verification and have wrong rows.
+- The superblock is the same before the log is listed and after its end is fixed. So the log has every COMMIT that the
+  superblock's stores need, and none that only a later superblock explains.
+- The consensus metadata and the bound of the read timestamps are no older than the log.
+- The log's record of the latest generation is kept only if it shows that the superblock is outdated. Without it, the
+  backup of such a source could pass verification and have wrong rows.
 """
 import contextlib
 import os
@@ -73,7 +73,7 @@ class PinnedTablet:
     consensus_path: Path
     log: PinnedLog
     read_time_bound: int
-    later_generation: Generation | None     # the log's, if the superblock is older (T3)
+    later_generation: Generation | None     # the log's, if the superblock is older
     server_files: dict[str, bytes]      # plaintext, by name
 
 

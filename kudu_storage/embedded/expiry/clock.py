@@ -1,11 +1,11 @@
 """The time by which a tablet's rows expire: the earlier of the wall clock and a retention clock in its superblock.
 
-K1  The retention clock starts at the tablet's last write. It runs while the machine does, also if the tablet is closed.
-K2  It misses the time in which the machine is off, which looks like a jump of the wall clock. So a wall clock that is
-    ahead is doubted, and trusted once it has stayed ahead for the rows' age, or for a day if that is longer. The rows
-    that were written before the jump have then expired by either clock.
-K3  Each start of the machine counts as a tenth of that time, so rows also expire on machines that run only briefly.
-K4  A wall clock that the kernel reports as synchronized, as by NTP, is trusted at once.
+- The retention clock starts at the tablet's last write. It runs while the machine does, also if the tablet is closed.
+- It misses the time in which the machine is off, which looks like a jump of the wall clock. So a wall clock that is
+  ahead is doubted, and trusted once it has stayed ahead for the rows' age, or for a day if that is longer. The rows
+  that were written before the jump have then expired by either clock.
+- Each start of the machine counts as a tenth of that time, so rows also expire on machines that run only briefly.
+- A wall clock that the kernel reports as synchronized, as by NTP, is trusted at once.
 """
 import contextlib
 import time

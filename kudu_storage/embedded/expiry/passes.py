@@ -1,6 +1,6 @@
 """Deletes a tablet's expired rows, as `delete_where()` does. So a row that is refreshed meanwhile stays.
 
-E1  The column is identified by its id. It may be renamed, and no other column takes its place.
+The column is identified by its id. It may be renamed, and no other column takes its place.
 """
 import _thread
 from collections.abc import Iterator
@@ -70,7 +70,8 @@ class Expiry:
         with change.running():
             for request in change.write(TabletScan(view.rowsets, view.memrowsets, view.schema, snapshot,
                                                    columns=change.read.names, predicates=change.predicates)):
-                if self._column_in(self._leader.rows.schema) != column:     # E1: a request names its columns.
+                # A request names its columns, so a rename ends the pass.
+                if self._column_in(self._leader.rows.schema) != column:
                     return
                 row_count = change.note(request, write_request(self._leader, request, timeout))
                 with self._counting:

@@ -1,10 +1,10 @@
 """Plans the repair of one embedded tablet: its consensus metadata, then its log, and then its rows.
 
-T1  Only a replica that is known to be its own sole voter is changed. Any other could forget a vote.
-T2  The rows never lack a write from the middle of their history: the log keeps its newest entries only if the rowsets
-    have all before them. Otherwise it keeps its oldest, or begins again with the flushed rows.
-T3  A tablet whose superblock or blocks do not fit its log is rebuilt as a new tablet, if the log has all that is
-    needed. The new one has the old one's table id, by which a repair that was killed finds it.
+- Only a replica that is known to be its own sole voter is changed. Any other could forget a vote.
+- The rows never lack a write from the middle of their history: the log keeps its newest entries only if the rowsets
+  have all before them. Otherwise it keeps its oldest, or begins again with the flushed rows.
+- A tablet whose superblock or blocks do not fit its log is rebuilt as a new tablet, if the log has all that is needed.
+  The new one has the old one's table id, by which a repair that was killed finds it.
 """
 import contextlib
 import dataclasses
@@ -87,7 +87,7 @@ class _TabletRepair:
             is_own = is_embedded(self._roots.wal_root)      # A server cleans up after itself.
             return [self._setting_aside("which an interrupted creation or repair has left")] * is_own
         steps = self._log_steps() or self._row_steps(reads_blocks)
-        if steps and not self._is_sole():       # A replica with peers could forget a vote (T1).
+        if steps and not self._is_sole():       # A replica with peers could forget a vote.
             raise Unsupported(f"{self._name} needs a repair, but it may have peers", path=str(self._roots.wal_root),
                               advice="start its server, so that it is copied from a peer; `kudu-storage cluster "
                                      "doctor` says what to do if no peer has it")
@@ -136,7 +136,7 @@ class _TabletRepair:
                                       for loss, note in zip(step.losses, notes, strict=True)])]
 
     def _needed(self) -> tuple[int, int]:
-        """Return the index by which the log must begin, and that up to which the rowsets have all operations (T2)."""
+        """Return the index by which the log must begin, and that up to which the rowsets have all operations."""
         end = 0 if self._superblock is None else extras_of(self._superblock.message).log_needed_from
         return max(end, self._log.first_index or 0, _FIRST_WRITE_INDEX), end
 
@@ -230,7 +230,7 @@ class _TabletRepair:
         return self._files.tablet_id if self._superblock is None else self._superblock.table_id
 
     def _twin_exists(self) -> bool:
-        """Whether a repair that was killed has already rebuilt this table as a new tablet (T3)."""
+        """Whether a repair that was killed has already rebuilt this table as a new tablet."""
         return any(other is not None and other.is_ready and other.table_id == self._table_id()
                    and not (other.partition.hash_buckets or other.partition.start or other.partition.end)
                    for other in self._others().values())
@@ -273,7 +273,7 @@ class _TabletRepair:
         return Step(f"{self._name}: set aside the tablet, {reason}", self._set_aside)
 
     def _set_aside(self, disk: Disk) -> str:
-        """Its blocks stay, as orphans. The superblock goes last, because it has the table id (T3)."""
+        """Its blocks stay, as orphans. The superblock goes last, because it has the table id."""
         paths = [self._directory, self._cmeta_path, *filter(None, [self._files.superblock_path])]
         return set_aside_from_log(self._directory, map(str, paths), disk)
 

@@ -23,7 +23,7 @@ class GuestCall:
 
     Attributes:
         announcement: The last one that an owner has sent for the request.
-        is_withdrawn: Its caller has given it up (shared/link.L5).
+        is_withdrawn: Its caller has given it up.
     """
 
     __slots__ = ("_link", "_value", "_wakers", "announcement", "error", "id", "is_done", "is_withdrawn", "name",

@@ -1,13 +1,13 @@
 """One process's link to a shared tablet: it owns the directory, or sends requests to the process that does.
 
-L1  Requests reach an owner in the order in which they were submitted. When the owner ends, those without a response
-    are sent to the next one in that order, each with the last announcement that was received for it.
-L2  An owner puts a request's announcement into the socket before the request has any effect, and all that it sent is
-    read before the link connects again. So a request without an announcement can be repeated.
-L3  `local` is set only while no withdrawn request is in flight, so that calls to it do not overtake that.
-L4  If no owner can be found or elected, the waiting requests fail, and the next request tries again.
-L5  A request that its caller has given up is withdrawn. The owner reads the withdrawal before any later request, and
-    from then on does not begin the withdrawn one. A later owner only looks up what was announced for it.
+- Requests reach an owner in the order in which they were submitted. When the owner ends, those without a response are
+  sent to the next one in that order, each with the last announcement that was received for it.
+- An owner puts a request's announcement into the socket before the request has any effect, and all that it sent is read
+  before the link connects again. So a request without an announcement can be repeated.
+- `local` is set only while no withdrawn request is in flight, so that calls to it do not overtake that.
+- If no owner can be found or elected, the waiting requests fail, and the next request tries again.
+- A request that its caller has given up is withdrawn. The owner reads the withdrawal before any later request, and from
+  then on does not begin the withdrawn one. A later owner only looks up what was announced for it.
 """
 import _thread
 import itertools
@@ -141,7 +141,7 @@ class OwnerLink[S: OwnerService]:
         return None if result is None else decode(result)
 
     def withdraw(self, call: GuestCall) -> None:
-        """Give a request up (L5). Its outcome is RequestWithdrawn, unless it has begun."""
+        """Give a request up. Its outcome is RequestWithdrawn, unless it has begun."""
         with uninterrupted, self._lock:
             if call.is_withdrawn or call.id not in self._calls:
                 return
@@ -227,7 +227,7 @@ class OwnerLink[S: OwnerService]:
                         self._connection = self._receiver = None
                     connection.close()
                     connection = None
-        except Exception as error:      # The waiting requests fail, and the next one tries again (L4).
+        except Exception as error:      # The waiting requests fail, and the next one tries again.
             if not self.is_closed:
                 if not self._is_cut_off:        # A handler that writes to this log would cause the next warning.
                     _log.warning("cannot reach or become the owner of a shared directory: %s", error)
@@ -278,7 +278,7 @@ class OwnerLink[S: OwnerService]:
         call.finish(value, error)
 
     def _use_local(self) -> None:
-        if not (self._withdrawn_count or self.is_closed):      # No call may overtake a withdrawn request (L3).
+        if not (self._withdrawn_count or self.is_closed):      # No call may overtake a withdrawn request.
             self.local = self._election.service
 
     def _fail_calls(self, error: Exception) -> None:

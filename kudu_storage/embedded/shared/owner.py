@@ -1,14 +1,14 @@
 """The process that owns a shared directory: it has the tablets open, and serves the other processes.
 
-O1  The owner is the holder of a lock on a file in the directory, so ownership ends with its process.
-O2  The lock is released only after all that the owner opened is closed.
-O3  The locked file stays unless the owner closes without guests, and awaits none of the previous owner. So a new owner
-    knows that guests may come back, and keeps the log's entries until they have had time to look up their writes and
-    to register their anchors. So does an owner that opens a failed tablet again.
-O4  The owner keeps itself reachable. It restores its socket and its locked file if they are removed, and gives the
-    socket the directory's rights when those change.
-O5  While it accepts guests, it also locks a byte of that file. So a process that cannot connect knows whether the owner
-    is still opening the files, or is out of its reach.
+- The owner is the holder of a lock on a file in the directory, so ownership ends with its process.
+- The lock is released only after all that the owner opened is closed.
+- The locked file stays unless the owner closes without guests, and awaits none of the previous owner. So a new owner
+  knows that guests may come back, and keeps the log's entries until they have had time to look up their writes and to
+  register their anchors. So does an owner that opens a failed tablet again.
+- The owner keeps itself reachable. It restores its socket and its locked file if they are removed, and gives the socket
+  the directory's rights when those change.
+- While it accepts guests, it also locks a byte of that file. So a process that cannot connect knows whether the owner
+  is still opening the files, or is out of its reach.
 """
 import _thread
 import contextlib
@@ -35,13 +35,13 @@ from kudu_storage.fs.files.rights import Rights
 from kudu_storage.process.unpatched import original
 
 _log = get_logger(__name__)
-_GRACE_S: Final = 3.0           # for guests to come back (O3)
+_GRACE_S: Final = 3.0           # for guests to come back
 _OTHER_LOCKS_S: Final = 1.0     # A process that was killed releases its locks one after the other.
 _RESPONSES_S: Final = 0.1       # for the responses to the requests that closing has ended
 _POLL_S: Final = 0.005
 _SHORTAGE_POLL_S: Final = 0.1
-_LOOK_EVERY_S: Final = 1.0      # The owner checks this often that guests can still reach it (O4).
-_LISTENING_BYTE: Final = 0      # The owner locks this byte while it accepts guests (O5).
+_LOOK_EVERY_S: Final = 1.0      # The owner checks this often that guests can still reach it.
+_LISTENING_BYTE: Final = 0      # The owner locks this byte while it accepts guests.
 
 
 class DirectoryOwner:
@@ -214,7 +214,7 @@ class DirectoryOwner:
             and Rights.of(self._directory) == self._rights
 
     def _restore(self) -> bool:
-        """Listen on a new socket, unless the directory is gone or is another's (O4). Returns whether it does."""
+        """Listen on a new socket, unless the directory is gone or is another's. Returns whether it does."""
         with self._mutex:
             if self._is_closed or not any(service.log._backend.writable().directory.is_own
                                           for service in self._services.values()):
@@ -262,7 +262,7 @@ class DirectoryOwner:
 
 
 def is_listening(directory: str) -> bool:
-    """Return whether an owner says that it accepts guests (O5)."""
+    """Return whether an owner says that it accepts guests."""
     try:
         with LockFile(os.path.join(directory, OWNER_LOCK_NAME), os.O_RDONLY | os.O_NOFOLLOW) as lock:
             return is_locked(lock.fd, _LISTENING_BYTE)

@@ -3,8 +3,8 @@
 Passing a response from one thread to another takes longer than a lookup. So while callers are busy, each reads its own
 response, and the link's thread stands by. That thread reads at all other times, so that it notices the owner's end.
 
-T1  Only the holder of `_turn` reads, and it handles what it has read before a signal handler can run.
-T2  While a request has no response and its caller is not reading, the link's thread reads within `_STAND_BY_S`.
+- Only the holder of `_turn` reads, and it handles what it has read before a signal handler can run.
+- While a request has no response and its caller is not reading, the link's thread reads within `_STAND_BY_S`.
 """
 import _thread
 import contextlib

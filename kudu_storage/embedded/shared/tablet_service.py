@@ -117,7 +117,7 @@ class TabletService(LogService):
             arguments.get("fs_target_data_dirs_per_tablet", DATA_DIRS_PER_TABLET), None, options)
 
     def anchor_for_guests(self) -> Anchor:
-        """The log is anchored before the maintenance manager can run log GC (shared/owner.O3)."""
+        """The log is anchored before the maintenance manager can run log GC."""
         if self._guests_anchor is None:
             self._guests_anchor = self.log.anchors.register(self.log.first_index, "guests of the previous owner")
         return self._guests_anchor

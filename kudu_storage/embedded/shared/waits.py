@@ -1,10 +1,10 @@
 """How a wait for the owner of a shared directory ends, or says why it goes on.
 
-D1  A wait with a timeout of its own ends then.
-D2  Within `limited()`, the owner applies the timeout, because only it knows which waits that covers. Once the time is
-    up, every wait ends as soon as the owner has been silent for `_SILENT_TICKS`.
-D3  Any other wait logs once what it waits for, and which process holds that.
-D4  Every wait ends once the task that it serves has given it up.
+- A wait with a timeout of its own ends then.
+- Within `limited()`, the owner applies the timeout, because only it knows which waits that covers. Once the time is up,
+  every wait ends as soon as the owner has been silent for `_SILENT_TICKS`.
+- Any other wait logs once what it waits for, and which process holds that.
+- Every wait ends once the task that it serves has given it up.
 """
 import logging
 import math

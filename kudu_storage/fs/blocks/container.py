@@ -3,22 +3,22 @@
     NAME.data        blocks, each aligned to a file system block, preallocated in steps
     NAME.metadata    an append-only protobuf container of BlockRecordPB
 
-C1  A container's metadata header is complete and durable before any data is written.
-C2  A CREATE record is appended after the data is durable, and counts once it is durable itself.
-C3  Each append to the metadata is one write and one sync. After a failure the file is truncated and synced before
-    anything else is done. If that fails too, the directory has failed.
-C4  Space is freed after the DELETE record is durable. Bytes that a record ever covered are never written again.
-C5  The data file is removed before the metadata file, with a directory sync in between, so no data exists without
-    records.
-C6  A rewritten metadata file is durably renamed before a record is appended to it.
-C7  If records are corrupt, `corruption` is set. The intact ones still locate their blocks, but neither file is written
-    until a check finds that no tablet is missing a block and rewrites the metadata.
-C8  An encrypted file is not appended to after it was loaded or truncated (files/encryption.E1). If that is the data
-    file, the container counts as full. The metadata is rewritten under a new key before its next record.
-C9  While `may_lack_records` is set, bytes that no record covers may be a needed block. The container then accepts no
-    blocks, is neither truncated nor removed, and frees only the blocks that are deleted by id.
-C10 One writer at a time syncs the data, and none after a failure. Linux reports that only once, so a second sync
-    would succeed without the lost pages.
+- A container's metadata header is complete and durable before any data is written.
+- A CREATE record is appended after the data is durable, and counts once it is durable itself.
+- Each append to the metadata is one write and one sync. After a failure the file is truncated and synced before
+  anything else is done. If that fails too, the directory has failed.
+- Space is freed after the DELETE record is durable. Bytes that a record ever covered are never written again.
+- The data file is removed before the metadata file, with a directory sync in between, so no data exists without
+  records.
+- A rewritten metadata file is durably renamed before a record is appended to it.
+- If records are corrupt, `corruption` is set. The intact ones still locate their blocks, but neither file is written
+  until a check finds that no tablet is missing a block and rewrites the metadata.
+- An encrypted file is not appended to after it was loaded or truncated. If that is the data file, the container counts
+  as full. The metadata is rewritten under a new key before its next record.
+- While `may_lack_records` is set, bytes that no record covers may be a needed block. The container then accepts no
+  blocks, is neither truncated nor removed, and frees only the blocks that are deleted by id.
+- One writer at a time syncs the data, and none after a failure. Linux reports that only once, so a second sync would
+  succeed without the lost pages.
 
 `lock` guards the metadata and the counters. Only the writer that reserved the container writes beyond `next_offset`.
 """
@@ -62,15 +62,15 @@ class Container:
     id_max: int = 0                 # highest id ever recorded here
     id_max_extent: Extent | None = None
     timestamp_us_max: int = 0
-    corruption: KuduStorageError | None = None  # why not all of its records are known (C7)
-    may_lack_records: bool = False  # Bytes that no record covers may be a needed block (C9).
+    corruption: KuduStorageError | None = None  # why not all of its records are known
+    may_lack_records: bool = False  # Bytes that no record covers may be a needed block.
     has_torn_tail: bool = False     # bytes follow `metadata_end`, and are cut before the next append
     reserved: bool = False          # a writer is at work behind next_offset; guarded by the manager's lock
-    is_retired: bool = False        # it accepts no more blocks (C8)
+    is_retired: bool = False        # it accepts no more blocks
     lock: Any = field(default_factory=lambda: StepLock("a block manager operation"), repr=False)
     path: str = field(init=False)   # without a suffix, as Kudu's messages name it
     _paced: PacedFile = field(init=False, repr=False)
-    # For appending. Each is None if the file is not encrypted, or may not be appended to (C8).
+    # For appending. Each is None if the file is not encrypted, or may not be appended to.
     _data_cipher: FileCipher | None = field(default=None, init=False, repr=False)
     _records_cipher: FileCipher | None = field(default=None, init=False, repr=False)
     _has_durable_name: bool = field(default=True, init=False, repr=False)
@@ -95,7 +95,7 @@ class Container:
 
     @property
     def knows_all_blocks(self) -> bool:
-        """Whether the space that no live block covers may be freed or used (C7, C9)."""
+        """Whether the space that no live block covers may be freed or used."""
         return self.corruption is None and not self.may_lack_records
 
     @property
@@ -151,7 +151,7 @@ class Container:
         self.data_end = max(self.data_end, offset + size)
 
     def sync_data(self) -> None:
-        """Make all data that was written durable (C10). The caller does not hold the lock."""
+        """Make all data that was written durable. The caller does not hold the lock."""
         with self.lock:
             self.directory.check()
             fd = self.open_data()
@@ -172,7 +172,7 @@ class Container:
                 self.close_file(fd)
 
     def retire_if_encrypted(self) -> None:
-        """Accept no more blocks if the keystream after the last one may have been used (C8)."""
+        """Accept no more blocks if the keystream after the last one may have been used."""
         self.is_retired, self._data_cipher = self.directory.key is not None, None
 
     def punch(self, ranges: Iterable[tuple[int, int]], *, paced: bool = False) -> bool:
@@ -222,7 +222,7 @@ class Container:
         undone.
         """
         if to_append and self._records_cipher is None and self.directory.key is not None:
-            self.compact(self.timestamp_us_max)     # An encrypted file is appended to only under a new key (C8).
+            self.compact(self.timestamp_us_max)     # An encrypted file is appended to only under a new key.
         self._sync_name()
         fd = self._classified(self.disk.open, self.metadata_path, os.O_RDWR)
         try:
@@ -235,7 +235,7 @@ class Container:
     def append_records(self, fd: int, data: bytes) -> None:
         """Append records without syncing them. The caller holds the lock.
 
-        Raises NoSpace, DirectoryFailed or DiskError, and then none of them is in the file (C3).
+        Raises NoSpace, DirectoryFailed or DiskError, and then none of them is in the file.
         """
         try:
             self.disk.write(fd, apply_cipher(self._records_cipher, data, self.metadata_end), self.metadata_end,
@@ -245,7 +245,7 @@ class Container:
             raise self.directory.classify(error) from error
 
     def cut_records(self, fd: int) -> None:
-        """Durably undo append_records(), so that the blocks' space may be reused (C3). The caller holds the lock."""
+        """Durably undo append_records(), so that the blocks' space may be reused. The caller holds the lock."""
         self._records_cipher = None
         try:
             self.disk.truncate(fd, self.metadata_end)
@@ -276,9 +276,7 @@ class Container:
         return extents
 
     def next_timestamp(self, now_us: int) -> int:
-        """Return the next append's time: now, but later than the previous one (blocks/records.E3). The caller holds
-        the lock.
-        """
+        """Return the next append's time: now, but later than the previous one. The caller holds the lock."""
         self.timestamp_us_max = max(now_us, self.timestamp_us_max + 1)
         return self.timestamp_us_max
 
@@ -294,7 +292,7 @@ class Container:
         self._sync_name()
 
     def _sync_name(self) -> None:
-        """Make the rename of rewritten metadata durable (C6). It is tried again if descriptors had run out."""
+        """Make the rename of rewritten metadata durable. It is tried again if descriptors had run out."""
         if not self._has_durable_name:
             self._classified(self.disk.sync_dir, str(self.directory.path))
             self._has_durable_name = True
@@ -311,7 +309,7 @@ class Container:
 
     # -- names ---------------------------------------------------------------------------------------------------------
     def create_files(self) -> None:
-        """Create both files (C1). Raises NoSpace, DirectoryFailed or DiskError, and then leaves nothing behind."""
+        """Create both files. Raises NoSpace, DirectoryFailed or DiskError, and then leaves nothing behind."""
         self.close_file(self._classified(self.disk.open, self.data_path, os.O_RDWR | os.O_CREAT | os.O_EXCL))
         try:
             if self.directory.key is not None:
@@ -337,7 +335,7 @@ class Container:
         self.data_end, self.next_offset = len(header), align_up(len(header), self.directory.block_size)
 
     def remove_files(self) -> None:
-        """Remove a container without live blocks (C5). Missing files are ignored."""
+        """Remove a container without live blocks. Missing files are ignored."""
         self._unlink(self.data_path)
         self._classified(self.disk.sync_dir, str(self.directory.path))
         self._unlink(self.metadata_path)

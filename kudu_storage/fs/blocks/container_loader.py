@@ -11,7 +11,7 @@ The repairs run in this order, and another crash may interrupt any of them:
     allocated space between live blocks                 freed, after the records are durable
 
 A container with corrupt or malformed records is not touched, because they may be all that locates some blocks. The
-blocks of its intact records are loaded. While a needed block is missing, nothing is repaired (log_manager.L7).
+blocks of its intact records are loaded. While a needed block is missing, nothing is repaired (log_manager.py).
 """
 import os
 import sys
@@ -75,7 +75,7 @@ def wants_compaction(container: Container) -> bool:
 def load_directory(directory: DataDirectory, disk: Disk, options: BlockOptions, *, read_only: bool) -> Loaded:
     """Load all containers of a directory, without writing.
 
-    A problem with a container's files affects only that container (container.C7). Raises DirectoryFailed.
+    A problem with a container's files affects only that container. Raises DirectoryFailed.
     """
     loaded = Loaded(directory, disk)
     for name in _container_names(directory):
@@ -234,7 +234,7 @@ def _sound(loaded: Loaded) -> list[Container]:
 def _is_slow_to_load(container: Container) -> bool:
     """Return whether a container that is not full should drop its dead records, which each opening would read.
 
-    The records that remain must cover its last block, or that space would be written again (container.C4).
+    The records that remain must cover its last block, or that space would be written again.
     """
     if container.record_count - len(container.live) < _DEAD_RECORDS_MAX:
         return False

@@ -1,11 +1,11 @@
 """The data directories of a server: their instance files, locks and failures, and the directory groups of tablets.
 
-D1  A directory opened for writing is locked as Kudu locks it, with a record lock on `block_manager_instance`, so we and
-    a running Kudu server exclude each other. Reading takes no lock.
-D2  A failed directory stays failed until it is reopened, and every use raises an error that names it.
-D3  Lack of space is not a directory failure.
-D4  A directory that was deleted, or replaced by another of the same name, has failed. The new one is not written to.
-D5  New blocks avoid full and failed directories as long as the tablet's group has another.
+- A directory opened for writing is locked as Kudu locks it, with a record lock on `block_manager_instance`, so we and a
+  running Kudu server exclude each other. Reading takes no lock.
+- A failed directory stays failed until it is reopened, and every use raises an error that names it.
+- Lack of space is not a directory failure.
+- A directory that was deleted, or replaced by another of the same name, has failed. The new one is not written to.
+- New blocks avoid full and failed directories as long as the tablet's group has another.
 
 A directory that is missing or unreadable at startup has failed; any others continue. One with a corrupt instance file
 is still read, but not written to. Thread-safe. Does blocking I/O.
@@ -89,7 +89,7 @@ class DataDirectory:
             raise DirectoryFailed(self.failure.detail, path=self.failure.path, advice=self.failure.advice)
 
     def check_place(self) -> None:
-        """Verify that the path is still this directory, before creating a file by name (D4). Raises DirectoryFailed."""
+        """Verify that the path is still this directory, before creating a file by name. Raises DirectoryFailed."""
         self.check()
         try:
             found = os.stat(self.path / INSTANCE_FILE)
@@ -104,7 +104,7 @@ class DataDirectory:
         self.check()
 
     def classify(self, error: DiskError | OSError) -> KuduStorageError:
-        """Classify a file operation's error as NoSpace, as the directory's failure (D2), or as only that error.
+        """Classify a file operation's error as NoSpace, as the directory's failure, or as only that error.
 
         The result is always a new error. One that is stored, or is its own cause, would keep the callers' frames,
         and with them rowsets whose blocks are due to be deleted.
@@ -176,7 +176,7 @@ class DataDirectories:
         return self._by_uuid[uuid]
 
     def candidates(self, group: Sequence[str] | None) -> list[DataDirectory]:
-        """Return a group's directories in the order in which a new block should try them (D5).
+        """Return a group's directories in the order in which a new block should try them.
 
         Of two random ones, that with more space comes first, which spreads load and space. Full ones come last. Raises
         DirectoryFailed if all of them have failed.

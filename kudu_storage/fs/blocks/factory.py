@@ -26,7 +26,7 @@ def open_block_manager(data_roots: Iterable[str | os.PathLike[str]], *, read_onl
         read_only: Write nothing and take no lock, which also works while a server is running there.
         options: The settings of the log block manager.
         disk: The Disk that all writes go through.
-        needed: Returns the ids of the blocks that tablets need, or None if that is unknown (log_manager.L7). It is
+        needed: Returns the ids of the blocks that tablets need, or None if that is unknown (log_manager.py). It is
             called once the directories are locked. Where there can be tablets, a writer passes required_blocks().
 
     Corrupt records lose only their own blocks, and are listed in the manager's report. Raises NotFound, DirectoryFailed

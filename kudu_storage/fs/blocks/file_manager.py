@@ -2,10 +2,10 @@
 
     DATA/xx/yy/zz/NNNNNNNNNNNNNNNN      bits 40-47, 32-39 and 24-31 of the id in hexadecimal; the id in decimal
 
-F1  The top 16 bits of an id are the directory's index in the list of all uuids. The rest is random.
-F2  A block is written under a temporary name and renamed once its bytes are durable (blocks/manager.B1). Kudu writes
-    under the final name, so unlike us it may find partial blocks after a crash.
-F3  When `commit` returns, the names are durable too, including those of new directories.
+- The top 16 bits of an id are the directory's index in the list of all uuids. The rest is random.
+- A block is written under a temporary name and renamed once its bytes are durable. Kudu writes under the final name, so
+  unlike us it may find partial blocks after a crash.
+- When `commit` returns, the names are durable too, including those of new directories.
 
 There is no list of blocks other than the directories themselves.
 """
@@ -198,7 +198,7 @@ class FileBlockManager(BlockStore):
             self._count_created(wanted)
 
     def _sync_directories(self, blocks: list[FileWritableBlock]) -> None:
-        """Sync the names of the blocks, and of parent directories that are not known to be durable yet (F3)."""
+        """Sync the names of the blocks, and of parent directories that are not known to be durable yet."""
         wanted: dict[str, DataDirectory] = {}
         new: set[str] = set()
         for block in blocks:

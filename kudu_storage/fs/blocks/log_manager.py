@@ -1,22 +1,22 @@
 """The log block manager: many blocks in few container files, in Kudu's format (docs/formats/blocks.md).
 
 A block buffers its first bytes in memory, and then reserves a container until it is finished, so that it is contiguous.
-Finished blocks become durable together in `commit`; until then they are only bytes after the last recorded block.
-blocks/manager.B1 to blocks/manager.B5 hold here.
+Finished blocks become durable together in `commit`; until then they are only bytes after the last recorded block. The
+rules of blocks/manager.py hold here.
 
-L1  A container has one writer at a time: the one that took it out of `_available`, or created it.
-L2  Lock order: a container's before the manager's, and containers by path. The only I/O under the manager's lock is
-    opening a file for reading.
-L3  A block in `_blocks` is durable (blocks/manager.B2). Any other is deleted or never existed.
-L4  A deleted block's space is freed once no reader has it open (blocks/manager.B4).
-L5  The container that alone records the highest id ever used is not removed (blocks/manager.B5). If a directory is
-    missing or was not specified, its records are unknown, so new ids start far above the known ones. No id is then
-    duplicated when it comes back.
-L6  A container with corrupt records accepts no blocks, and none of its blocks is deleted. New ids then also start far
-    above the known ones, because a lost record may have had a higher id.
-L7  If a needed block is missing, or it is unknown which are needed, any metadata file may have lost its end, whatever
-    else could explain that. Opening then changes no container, and none is reused or removed later (container.C9), so
-    that the block is back once that file is restored.
+- A container has one writer at a time: the one that took it out of `_available`, or created it.
+- Lock order: a container's before the manager's, and containers by path. The only I/O under the manager's lock is
+  opening a file for reading.
+- A block in `_blocks` is durable. Any other is deleted or never existed.
+- A deleted block's space is freed once no reader has it open.
+- The container that alone records the highest id ever used is not removed. If a directory is missing or was not
+  specified, its records are unknown, so new ids start far above the known ones. No id is then duplicated when it comes
+  back.
+- A container with corrupt records accepts no blocks, and none of its blocks is deleted. New ids then also start far
+  above the known ones, because a lost record may have had a higher id.
+- If a needed block is missing, or it is unknown which are needed, any metadata file may have lost its end, whatever
+  else could explain that. Opening then changes no container, and none is reused or removed later, so that the block is
+  back once that file is restored.
 """
 import contextlib
 import time
@@ -210,7 +210,7 @@ class LogBlockManager(BlockStore):
     @classmethod
     def open(cls, directories: DataDirectories, options: BlockOptions, needed: Iterable[int] | None = ()
              ) -> LogBlockManager:
-        """Load all containers, and repair them unless read-only. Corruption is listed in the report (L6).
+        """Load all containers, and repair them unless read-only. Corruption is listed in the report.
 
         Raises DirectoryFailed if all directories failed, DiskError.
         """
@@ -228,7 +228,7 @@ class LogBlockManager(BlockStore):
         for part in loaded:
             merge(manager.report, part, options)
         is_incomplete = len(loaded) < directories.count or bool(manager.corrupt_containers())
-        # If a needed block is missing, any metadata file may have lost its end (L7).
+        # If a needed block is missing, any metadata file may have lost its end.
         lacks_records = needed is None or any(block_id not in manager._blocks for block_id in needed)
         for _, container in found:
             container.may_lack_records = lacks_records
@@ -288,7 +288,7 @@ class LogBlockManager(BlockStore):
                 self._available[container.directory.uuid].append(container)
 
     def corrupt_containers(self) -> list[Container]:
-        """Return the containers with corrupt records (L6)."""
+        """Return the containers with corrupt records."""
         with uninterrupted, self._lock:
             return [container for container in self._containers.values() if container.corruption is not None]
 
@@ -469,7 +469,7 @@ class LogBlockManager(BlockStore):
 
     # -- containers, for writable blocks -------------------------------------------------------------------------------
     def reserve(self, directory: DataDirectory) -> Container:
-        """Reserve a container with space for one writer (L1), creating one if necessary.
+        """Reserve a container with space for one writer, creating one if necessary.
 
         Raises NoSpace, DirectoryFailed, DiskError.
         """
@@ -548,7 +548,7 @@ class LogBlockManager(BlockStore):
                 container.append_records(fd, data)
                 try:
                     container.sync_records(fd)
-                except KuduStorageError:        # The next opener would find them in the page cache only (container.C3).
+                except KuduStorageError:        # The next opener would find them in the page cache only.
                     container.cut_records(fd)
                     raise
             free: list[Extent] = []

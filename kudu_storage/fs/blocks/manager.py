@@ -1,11 +1,11 @@
 """The block manager interface that flushes, compactions and scans use.
 
-B1  Creating a block is atomic: after a crash it has all its bytes, or does not exist.
-B2  When `commit` returns, its blocks survive a power loss. Only then may their ids go into a superblock.
-B3  When `delete_blocks` returns, the blocks are permanently gone. Only blocks that no superblock needs may be deleted.
-B4  A block's bytes never change, and stay readable for readers that have it open, even after its deletion.
-B5  The log block manager never reuses an id that was ever recorded. Ids in superblocks, live or orphaned, are passed to
-    `notify_block_id`, because their records may be gone.
+- Creating a block is atomic: after a crash it has all its bytes, or does not exist.
+- When `commit` returns, its blocks survive a power loss. Only then may their ids go into a superblock.
+- When `delete_blocks` returns, the blocks are permanently gone. Only blocks that no superblock needs may be deleted.
+- A block's bytes never change, and stay readable for readers that have it open, even after its deletion.
+- The log block manager never reuses an id that was ever recorded. Ids in superblocks, live or orphaned, are passed to
+  `notify_block_id`, because their records may be gone.
 
 Blocks have no checksums of their own; column files do. Thread-safe, except that a writable block belongs to one thread
 at a time. Calls may block on the disk, and release the GIL meanwhile.
@@ -135,7 +135,7 @@ class BlockManager(BlockOpener, Protocol):
         """
 
     def commit(self, blocks: Iterable[WritableBlock]) -> None:
-        """Make blocks durable together (B2), finishing any that are unfinished.
+        """Make blocks durable together, finishing any that are unfinished.
 
         Raises NoSpace, DirectoryFailed or DiskError, and then all of them are aborted.
         """
@@ -144,7 +144,7 @@ class BlockManager(BlockOpener, Protocol):
         """Start a set of blocks that are committed or dropped together."""
 
     def delete_blocks(self, block_ids: Iterable[int]) -> tuple[int, ...]:
-        """Permanently delete blocks (B3), and return the ids that existed.
+        """Permanently delete blocks, and return the ids that existed.
 
         Unknown ids are skipped, so the call may be repeated. So are blocks in containers with corrupt records, which
         `fs check --repair` deletes. Raises NoSpace, DirectoryFailed or DiskError, after which some may be deleted.
@@ -182,7 +182,7 @@ class BlockManager(BlockOpener, Protocol):
         """
 
     def notify_block_id(self, block_id: int) -> None:
-        """Never assign this id or a lower one (B5). Call it for all ids in a superblock when that is loaded."""
+        """Never assign this id or a lower one. Call it for all ids in a superblock when that is loaded."""
 
     def find_path(self, block_id: int) -> str | None:
         """Return the file that holds a block, or None if there is no such block."""

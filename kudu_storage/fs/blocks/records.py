@@ -1,12 +1,11 @@
 """Encodes and replays the block records of one container. Pure.
 
-E1  Records are replayed in file order, for each container separately: an id may have been created and deleted in one
-    container, and be live in another.
-E2  A byte range that a record ever covered is never written again, so the last block's end counts even if it is
-    deleted.
-E3  All records of one append have the same timestamp, later than earlier ones. Corruption that the lost sectors of one
-    append can explain is a torn tail; anything else is real corruption.
-E4  After corruption, later records are found by their checksums. Contradictions among them are attributed to it.
+- Records are replayed in file order, for each container separately: an id may have been created and deleted in one
+  container, and be live in another.
+- A byte range that a record ever covered is never written again, so the last block's end counts even if it is deleted.
+- All records of one append have the same timestamp, later than earlier ones. Corruption that the lost sectors of one
+  append can explain is a torn tail; anything else is real corruption.
+- After corruption, later records are found by their checksums. Contradictions among them are attributed to it.
 """
 import contextlib
 import re
@@ -64,7 +63,7 @@ def align_up(offset: int, block_size: int) -> int:
 
 
 def fold(records: Iterable[bytes], data_size: Callable[[], int], path: str) -> FoldedRecords:
-    """Replay a container's records (E1, E2).
+    """Replay a container's records.
 
     `data_size` is called again whenever a block seems to lie beyond the end, because the file may be growing. Raises
     BadFormat for a record that is not a BlockRecordPB.
@@ -125,9 +124,7 @@ def delete_record(block_id: int, timestamp_us: int) -> bytes:
 
 
 def compacted(live: dict[int, Extent], id_max: int, id_max_extent: Extent | None, timestamp_us: int) -> list[bytes]:
-    """Return the record bodies of a rewritten container: the live blocks, and the highest id if deleted
-    (blocks/manager.B5).
-    """
+    """Return the record bodies of a rewritten container: the live blocks, and the highest id if deleted."""
     kept = sorted(live.items(), key=lambda item: (item[1].offset, item[0]))
     framed = [create_record(block_id, extent, extent.timestamp_us) for block_id, extent in kept]
     if id_max not in live and id_max_extent is not None:
@@ -151,7 +148,7 @@ def gaps(extents: Iterable[Extent], end: int, block_size: int) -> Iterator[tuple
 
 # -- a torn tail -------------------------------------------------------------------------------------------------------
 def torn_tail(container: PbContainer, data: bytes, stored: bytes | None = None) -> bool:
-    """Return whether the bytes after the last valid record are what a crash leaves of one unsynced append (E3).
+    """Return whether the bytes after the last valid record are what a crash leaves of one unsynced append.
 
     `container` is the result of a tolerant read of `data`. Sectors reach the disk in any order, and a lost one is all
     zeros. `stored` has the file's own bytes, if `data` was decrypted.
@@ -169,8 +166,7 @@ def torn_tail(container: PbContainer, data: bytes, stored: bytes | None = None) 
 
 
 def survivors(container: PbContainer | None, data: bytes) -> list[bytes]:
-    """Return all intact records of a corrupt file (E4). `container` is the tolerant read of `data`, or None if that
-    failed.
+    """Return all intact records of a corrupt file. `container` is the tolerant read of `data`, or None if that failed.
     """
     before, start = ([], 0) if container is None else (container.records, container.offsets[-1])
     return [*before, *(body for _, body in _records_behind(data, start))]

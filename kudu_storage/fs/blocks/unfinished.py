@@ -3,11 +3,11 @@
     data/kudu-storage.unfinished    append-only lines: 8 hexadecimal digits (CRC-32C of the rest) | space | JSON
         {"made": {CONTAINER: [[id, offset], ...]}, "metadata": PLACE}       {"ended": [id, ...]}
 
-N1  An entry is durable before its blocks count. It is ended when a durable superblock references them, or when they are
-    gone. That need not be durable: a referenced or missing block is not garbage, whatever the journal says.
-N2  An entry records the metadata directory, relative to this one. Only that directory can show that an operation did
-    not finish: an older copy of the metadata elsewhere does not reference the blocks either.
-N3  An entry records each block's position, because a Kudu server may since have reused the id for another block.
+- An entry is durable before its blocks count. It is ended when a durable superblock references them, or when they are
+  gone. That need not be durable: a referenced or missing block is not garbage, whatever the journal says.
+- An entry records the metadata directory, relative to this one. Only that directory can show that an operation did not
+  finish: an older copy of the metadata elsewhere does not reference the blocks either.
+- An entry records each block's position, because a Kudu server may since have reused the id for another block.
 
 The file is empty when no blocks are in flight, and Kudu ignores it. There is one object for each data directory.
 Thread-safe. Does blocking I/O.
@@ -73,14 +73,12 @@ class UnfinishedBlocks:
         self._lock.check()
 
     def left(self) -> dict[int, Made]:
-        """Return the unfinished blocks that belong to this metadata directory (N2), by id."""
+        """Return the unfinished blocks that belong to this metadata directory, by id."""
         with uninterrupted, self._lock:
             return {block_id: made for block_id, made in self._made.items() if made.metadata == self._place}
 
     def note(self, blocks: Mapping[str, Sequence[tuple[int, int]]]) -> None:
-        """Durably journal the (id, offset) of new blocks, by container (N1). Raises NoSpace, DirectoryFailed,
-        DiskError.
-        """
+        """Durably journal the (id, offset) of new blocks, by container. Raises NoSpace, DirectoryFailed, DiskError."""
         change = {"made": blocks, "metadata": self._place}
         with uninterrupted, self._lock:
             try:

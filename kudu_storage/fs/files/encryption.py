@@ -2,9 +2,9 @@
 
 A cipher of None stands for a file that is not encrypted. Offsets count the encryption header, as in Kudu.
 
-E1  No offset gets two contents under one file key: the two would reveal the XOR of their plaintexts. Bytes that
-    were truncated, or lost in a crash, count as written. So only the writer that created a file appends to it, and only
-    until a write fails.
+No offset gets two contents under one file key: the two would reveal the XOR of their plaintexts. Bytes that were
+truncated, or lost in a crash, count as written. So only the writer that created a file appends to it, and only until a
+write fails.
 """
 import os
 from typing import Final

@@ -9,9 +9,9 @@
 Integers are little-endian, and checksums are plain CRC-32C. Record 0 describes the type of all others
 (ContainerSupHeaderPB), so a container can be read without knowing its schema. See also docs/formats/metadata.md.
 
-C1  A record is returned only if its length, checksums and position in the file are valid.
-C2  A length from the file is checked against PB_RECORD_BYTES_MAX and the remaining bytes before it is used.
-C3  A container is replaced atomically: it is written under a temporary name, synced, and then renamed.
+- A record is returned only if its length, checksums and position in the file are valid.
+- A length from the file is checked against PB_RECORD_BYTES_MAX and the remaining bytes before it is used.
+- A container is replaced atomically: it is written under a temporary name, synced, and then renamed.
 
 Reads entire files, with blocking I/O. May not touch: sockets, tablets, logs.
 """

@@ -1,10 +1,10 @@
 """The server keys that this process has unwrapped, and which of them applies to a directory.
 
-Y1  A directory is encrypted if its instance file holds a key. Code that opens directories calls unlock(), and from then
-    on the readers and writers of their files find the key by path.
-Y2  unlock() asks for the key each time, so that a wrong or missing one fails whatever the process has opened before.
-Y3  An unlocked directory stays encrypted, under each of its names, while its instance file is missing or unreadable.
-Y4  A process that has unlocked nothing does no I/O to learn that a new file is not encrypted.
+- A directory is encrypted if its instance file holds a key. Code that opens directories calls unlock(), and from then
+  on the readers and writers of their files find the key by path.
+- unlock() asks for the key each time, so that a wrong or missing one fails whatever the process has opened before.
+- An unlocked directory stays encrypted, under each of its names, while its instance file is missing or unreadable.
+- A process that has unlocked nothing does no I/O to learn that a new file is not encrypted.
 
 Keys are kept until the process ends, and a forked child inherits them. Thread-safe. Does blocking I/O.
 """
@@ -166,7 +166,7 @@ def keys_for_reading(directory: str | os.PathLike[str]) -> Iterator[DirectoryKey
 
 
 def key_for_writing(directory: str | os.PathLike[str]) -> DirectoryKey | None:
-    """Like find_key(), for a directory that was opened before (Y4)."""
+    """Like find_key(), for a directory that was opened before."""
     return find_key(directory) if _unlocked else None
 
 
@@ -227,7 +227,7 @@ def _key_in(instance_file: str) -> DirectoryKey | None:
     except (Unsupported, MissingKey):
         raise
     except (FileNotFoundError, KuduStorageError):
-        return _unlocked.get(resolved)     # An unlocked directory stays encrypted (Y3).
+        return _unlocked.get(resolved)     # An unlocked directory stays encrypted.
     if wrapped is None:
         _unlocked.pop(resolved, None)
         return None

@@ -8,12 +8,12 @@
 A directory that must stay, such as a mount point, is filled from NAME/.kudu-storage.staging instead. The file `moving`
 there lists the entries while they are moved.
 
-G1  The path holds the old directory or the complete new one. Without an atomic exchange it is missing for a moment, and
-    after a crash in that moment the next run moves the old directory back.
-G2  All of the new directory is durable before it gets the path, and that is durable before the old one is removed.
-G3  No other user can read the new directory while it is built, and none of its modes is looser than that of its model.
-G4  Entries are moved in the caller's order, and the first and the last are durable in that order. Until the last has
-    moved, the next run takes the others back.
+- The path holds the old directory or the complete new one. Without an atomic exchange it is missing for a moment, and
+  after a crash in that moment the next run moves the old directory back.
+- All of the new directory is durable before it gets the path, and that is durable before the old one is removed.
+- No other user can read the new directory while it is built, and none of its modes is looser than that of its model.
+- Entries are moved in the caller's order, and the first and the last are durable in that order. Until the last has
+  moved, the next run takes the others back.
 """
 import contextlib
 import errno
@@ -138,7 +138,7 @@ class StagedDirectory:
             self._sync_names()
 
     def publish_entries(self, names: Sequence[str]) -> None:
-        """Durably move these entries of the new version into the path, where they replace their namesakes (G4)."""
+        """Durably move these entries of the new version into the path, where they replace their namesakes."""
         self.write_file(self._moving, b"".join(os.fsencode(name) + b"/" for name in names) + b"/",
                         Permissions.of(self._staging))
         self.disk.sync_dir(self.new)
@@ -184,7 +184,7 @@ class StagedDirectory:
         self.disk.sync_dir(os.path.dirname(self._staging))
 
     def _restore(self) -> None:
-        """Undo the first of two renames (G1), or some of many (G4)."""
+        """Undo the first of two renames, or some of many."""
         if os.path.lexists(self._moving):
             self._take_entries_back()
         if os.path.isdir(self._old) and is_vacant(self.path) and os.path.isdir(self.new):
@@ -204,7 +204,7 @@ class StagedDirectory:
     def _remove_versions(self) -> None:
         # `old` goes first, because _restore() takes it for complete while `new` is there too.
         for directory in filter(os.path.lexists, (self._old, self.new, self.scratch)):
-            self._sync_names()      # A killed run, or a failed sync, may have left the last rename in doubt (G2).
+            self._sync_names()      # A killed run, or a failed sync, may have left the last rename in doubt.
             self._remove_tree(directory)
 
     def _remove_tree(self, path: str) -> None:

@@ -2,14 +2,14 @@
 
 `judge_replica()` does the same for a member of a Raft group: a server's replica, or a RaftReplica.
 
-V1  A file counts as missing only if its store needs it, or if another file names it.
-V2  The format file's list counts only if the manifest is lost or stale. Release 0.6.0 keeps the manifest up to date
-    when it drops a consumer, but not that list.
-V3  A shell's `*` skips hidden files. So a log that has lost every visible file was deleted on purpose.
-V4  A replica's log directory is created before its first vote, but its first segment only with the first operation.
-    A committed config after the initial one was such an operation, and so were the contents of a snapshot.
-V5  No log is complete for a state on disk, which may have had contents before the first operation.
-V6  The only voter of a group gives nothing up, because no leader could refill it.
+- A file counts as missing only if its store needs it, or if another file names it.
+- The format file's list counts only if the manifest is lost or stale. Release 0.6.0 keeps the manifest up to date when
+  it drops a consumer, but not that list.
+- A shell's `*` skips hidden files. So a log that has lost every visible file was deleted on purpose.
+- A replica's log directory is created before its first vote, but its first segment only with the first operation. A
+  committed config after the initial one was such an operation, and so were the contents of a snapshot.
+- No log is complete for a state on disk, which may have had contents before the first operation.
+- The only voter of a group gives nothing up, because no leader could refill it.
 """
 import enum
 from collections.abc import Sequence
@@ -48,7 +48,7 @@ class Verdict(NamedTuple):
 
     Attributes:
         newer: A file that only a later release can read. Nothing else is judged then.
-        is_emptied: Whether the files are the remains of a deleted log (V3).
+        is_emptied: Whether the files are the remains of a deleted log.
     """
 
     faults: tuple[FileState, ...] = ()
@@ -83,7 +83,7 @@ class Losses(NamedTuple):
     may_lack_tail: bool = False         # Its machine has crashed, and it has not caught up with a leader since.
     has_diverged: bool = False          # It has committed operations that a leader lacks.
     is_loading: bool = False            # Its state on disk is worthless until a snapshot has been loaded into it.
-    had_snapshot: bool = False          # That state cannot be rebuilt from the log (V5).
+    had_snapshot: bool = False          # A state on disk cannot be rebuilt from the log.
     group_id: int = 0                   # It tells whose state this is after the loss of the metadata.
     outgrown_bytes: int = 0             # The size of that state when it was found larger than its first snapshot.
 
@@ -113,7 +113,7 @@ class Way(enum.IntEnum):
     REFILL = 1          # It votes by `log_end` until a leader has refilled it.
     READMIT = 2         # The extent of the loss is unknown. It keeps its vote, but acknowledges nothing by itself.
     START_OVER = 3      # It has forgotten its votes too.
-    REFUSE = 4          # It is the only voter, so no leader could refill it (V6).
+    REFUSE = 4          # It is the only voter, so no leader could refill it.
 
 
 class ReplicaVerdict(NamedTuple):
@@ -135,11 +135,11 @@ def _with_peers(files: ReplicaFiles) -> ReplicaVerdict:
     if files.snapshot is State.CORRUPT or (files.snapshot is State.MISSING and _needs_snapshot(files)):
         if is_in_memory and files.is_log_complete:
             return ReplicaVerdict(Way.REFILL, (kinds.SNAPSHOT,))
-        is_bounded = is_in_memory and end is not None and end.index > 0     # Only a readmission brings a snapshot (V5).
+        is_bounded = is_in_memory and end is not None and end.index > 0     # Only a readmission brings a snapshot.
         return ReplicaVerdict(Way.REFILL if is_bounded else Way.READMIT, (kinds.SEGMENT, kinds.SNAPSHOT))
     if files.log is State.CORRUPT:
         return ReplicaVerdict(Way.READMIT if end is None else Way.REFILL, (kinds.SEGMENT,))
-    # Only an operation leads to a later config or a snapshot (V4).
+    # Only an operation leads to a later config or a snapshot.
     has_had_operations = files.config_index > 0 or files.snapshot is State.INTACT
     is_lost = files.log is not State.INTACT and (has_had_operations or (files.log is State.MISSING and files.term > 0))
     return ReplicaVerdict(Way.READMIT if is_lost and files.is_admitted and not files.has_vote_floor else Way.START)

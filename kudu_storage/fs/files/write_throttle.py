@@ -3,11 +3,11 @@
 A sync waits for everything that its disk was given earlier, of any file. So bulk data must not pile up, in the kernel
 or in the disk's cache.
 
-A1  While writers wait for a log on the same device, bulk data is synced, and space is freed, in slices. After each
-    slice the device is left idle for as long as a slice takes, whichever thread has the next one.
-A2  Otherwise nothing waits here. Writeback starts at once, so that the final sync has little left to do.
-A3  Maintenance cannot starve: it has half of the device's time, in slices that grow if syncs are slow. Writers that are
-    stalled for lack of memory sync nothing, so A2 holds until they continue.
+- While writers wait for a log on the same device, bulk data is synced, and space is freed, in slices. After each slice
+  the device is left idle for as long as a slice takes, whichever thread has the next one.
+- Otherwise nothing waits here. Writeback starts at once, so that the final sync has little left to do.
+- Maintenance cannot starve: it has half of the device's time, in slices that grow if syncs are slow. Writers that are
+  stalled for lack of memory sync nothing, so nothing waits here until they continue.
 
 This guarantees no durability; the file's owner syncs it at the end. Does blocking I/O.
 """

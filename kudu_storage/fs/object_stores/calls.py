@@ -2,8 +2,8 @@
 
 They are the system's threads, also under gevent, because the archiver's threads use stores.
 
- Q1  Each wait ends. It ends within GRACE_S once the work is abandoned, as by Ctrl-C, and while the store is silent.
- Q2  A call that was given up may still take effect. No later one begins before it has ended, so none is overtaken.
+- Each wait ends. It ends within GRACE_S once the work is abandoned, as by Ctrl-C, and while the store is silent.
+- A call that was given up may still take effect. No later one begins before it has ended, so none is overtaken.
 """
 import _thread
 import math
@@ -77,12 +77,12 @@ class Calls:
         return self._silent_since < math.inf
 
     def hurry(self) -> None:
-        """Shorten the waits of all threads, until a later call has its response in time (Q1)."""
+        """Shorten the waits of all threads, until a later call has its response in time."""
         self._hurried_at = min(self._hurried_at, time.monotonic())
 
     def run[Result](self, function: Callable[[], Result], limit_s: float | None = None) -> Result:
         """Return the function's result. Raises its exception, or TimeoutError."""
-        for earlier in list(self._given_up):        # A call that was given up must not be overtaken (Q2).
+        for earlier in list(self._given_up):        # A call that was given up must not be overtaken.
             self._wait(earlier)
             self._given_up.discard(earlier)
         call = _Call(partial(self._noting_silence, function), limit_s or self._limit_s)

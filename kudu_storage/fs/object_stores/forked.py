@@ -3,11 +3,11 @@
 Each request shares a lock of pyarrow's, which creating a file system and shutting down need alone. In a child that was
 forked during a request, no thread ever releases it.
 
-B1  A fork waits briefly for the requests in flight, and none begins meanwhile.
-B2  A child never destroys a file system of its parent. That would wait for the connections in use, and close the rest.
-B3  If the lock is stuck, the child uses a spare file system, which its parent has created and never used.
-B4  No child shuts its parent's AWS SDK down. That joins the parent's threads, whose ids the child's may have by then.
-    The C++ destructors must not run either, so the child ends after its own C exit handlers and a flush of C's streams.
+- A fork waits briefly for the requests in flight, and none begins meanwhile.
+- A child never destroys a file system of its parent. That would wait for the connections in use, and close the rest.
+- If the lock is stuck, the child uses a spare file system, which its parent has created and never used.
+- No child shuts its parent's AWS SDK down. That joins the parent's threads, whose ids the child's may have by then. The
+  C++ destructors must not run either, so the child ends after its own C exit handlers and a flush of C's streams.
 """
 import _thread
 import atexit
@@ -45,7 +45,8 @@ _requests: dict[object, tuple[int, float]] = {}     # the process of each, and w
 _forking: set[int] = set()                          # threads
 _open: weakref.WeakKeyDictionary[object, FileSystems] = weakref.WeakKeyDictionary()
 _inherited: set[FileSystems] = set()
-_in_child: list[Callable[[], object]] = []          # They register the exit handlers of B4.
+# They register the exit handlers that keep a child from shutting the AWS SDK down.
+_in_child: list[Callable[[], object]] = []
 
 
 @contextlib.contextmanager
@@ -64,12 +65,12 @@ def in_flight() -> Iterator[None]:
 
 
 def keep_for_children(owner: object, file_systems: FileSystems) -> None:
-    """Apply B2 and B3 for as long as the owner lives."""
+    """For as long as the owner lives, keep children from destroying its file systems, and offer them the spare."""
     _open[owner] = file_systems
 
 
 def spare_for(url: str) -> FileSystems | None:
-    """Return None if this process can create file systems. Raises OSError if it cannot, and has no spare (B3)."""
+    """Return None if this process can create file systems. Raises OSError if it cannot, and has no spare."""
     _watch_forks()
     refuse_fork_without_hooks()
     if not _is_stuck():
@@ -112,12 +113,12 @@ def _abandon_parent() -> None:
         register()
     for one in set(_open.values()) - _inherited:
         ctypes = sys.modules["ctypes"]
-        ctypes.pythonapi.Py_IncRef(ctypes.py_object(one))       # B2, also when the interpreter ends
+        ctypes.pythonapi.Py_IncRef(ctypes.py_object(one))       # Not even the interpreter's end may destroy it.
         _inherited.add(one)
 
 
 def _end_sdk(shut_down: Callable[[], None], parent_pid: int) -> None:
-    """Shut the AWS SDK down at exit, except in a child, where that would join threads that it lacks (B4)."""
+    """Shut the AWS SDK down at exit, except in a child, where that would join threads that it lacks."""
     if os.getpid() == parent_pid:
         shut_down()
 

@@ -1,9 +1,9 @@
 """Files in object stores and HDFS, through pyarrow's file systems and with the methods of pathlib.
 
- M1  No path and no error has the credentials or the options of the address.
- M2  Each failure of the store is a DiskError, so that an outage is never taken for a corrupt or missing backup.
- M3  Keys that are limited to a prefix may not look up the prefix itself, and some not a missing file. A listing then
-     stands in for the lookup.
+- No path and no error has the credentials or the options of the address.
+- Each failure of the store is a DiskError, so that an outage is never taken for a corrupt or missing backup.
+- Keys that are limited to a prefix may not look up the prefix itself, and some not a missing file. A listing then
+  stands in for the lookup.
 """
 import _thread
 import importlib
@@ -108,7 +108,7 @@ class StoreAddress:
 
     @contextmanager
     def translating_errors(self, action: str, path: str | None) -> Iterator[None]:
-        """Turn the block's errors into a DiskError without secrets (M1, M2)."""
+        """Turn the block's errors into a DiskError without secrets."""
         try:
             yield
         except (OSError, UnicodeError, import_pyarrow().ArrowException) as error:
@@ -162,7 +162,7 @@ class RemotePath:
         return self._store.address.prefix.startswith("hdfs:")
 
     def hurry(self) -> None:
-        """Have all threads give up a call that takes long, from now on (object_stores/calls.Q1)."""
+        """Have all threads give up a call that takes long, from now on."""
         self._store.calls.hurry()
 
     @property
@@ -188,7 +188,7 @@ class RemotePath:
         if self._store.address.is_s3:
             try:
                 return self._look_up(size)
-            except DiskError:       # Keys for one prefix may not be allowed the lookup (M3).
+            except DiskError:       # Keys for one prefix may not be allowed the lookup.
                 if self._store.calls.is_silent:
                     raise
         info = self._info()
@@ -201,7 +201,7 @@ class RemotePath:
             if self._store.calls.is_silent:
                 raise
             try:
-                return self._info_from_listings()       # A listing stands in for the lookup (M3).
+                return self._info_from_listings()       # A listing stands in for the lookup.
             except DiskError:
                 raise error from None
 
@@ -310,7 +310,7 @@ class Upload:
 
 
 class _Download(io.RawIOBase):
-    """A file that is being read. pyarrow's own errors would look like those for corrupt Parquet pages (M2)."""
+    """A file that is being read. pyarrow's own errors would look like those for corrupt Parquet pages."""
 
     def __init__(self, path: RemotePath) -> None:
         def open_() -> tuple[Any, int]:

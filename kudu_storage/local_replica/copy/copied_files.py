@@ -3,12 +3,12 @@
     begin ── superblock COPYING ──> create, append, end ... ──> finish: blocks, log, consensus metadata, READY
        └── again in a later session: complete files stay   └──> give_up: files deleted, superblock TOMBSTONED
 
-D1  A crash leaves the replica COPYING or READY. Neither we nor Kudu's servers use any data of a COPYING replica.
-D2  READY becomes durable only after all that it needs: blocks, segments, their directory, and consensus metadata.
-D3  A file counts as complete only once its bytes are durable. A block then has its record, and a segment its name.
-D4  A later attempt keeps complete files only if they are from the same source, and compares them with it again.
-D5  The source is not trusted: file names are built from numbers, sizes are checked against limits, and metadata is
-    validated first.
+- A crash leaves the replica COPYING or READY. Neither we nor Kudu's servers use any data of a COPYING replica.
+- READY becomes durable only after all that it needs: blocks, segments, their directory, and consensus metadata.
+- A file counts as complete only once its bytes are durable. A block then has its record, and a segment its name.
+- A later attempt keeps complete files only if they are from the same source, and compares them with it again.
+- The source is not trusted: file names are built from numbers, sizes are checked against limits, and metadata is
+  validated first.
 
 Not thread-safe. The data directories are locked meanwhile, but this process may have other tablets open in them.
 """
@@ -159,7 +159,7 @@ class CopiedFiles:
                 self._disk.unlink(file.path)
 
     def _take_place(self, source: str, superblock: pb.TabletSuperBlockPB, sequences: Sequence[int], term: int) -> None:
-        """The tablet is being copied, as far as others can see (D1)."""
+        """The tablet is being copied, as far as others can see."""
         local = self._replaceable(term)
         if not (source and local is not None and state_of(local) == COPYING and self._journal.load()
                 and self._journal.source == source):
@@ -177,7 +177,7 @@ class CopiedFiles:
     def _begin_anew(self, source: str, superblock: pb.TabletSuperBlockPB, local: pb.TabletSuperBlockPB | None) -> None:
         """Discard any earlier copy or replica, and start afresh.
 
-        The superblock says COPYING before any deletion (D1).
+        The superblock says COPYING before any deletion.
         """
         self._group = self._blocks.create_group()
         leftover = () if local is None else tuple(named_block_ids(local))
@@ -265,7 +265,7 @@ class CopiedFiles:
             self._commit_blocks()
 
     def _commit_blocks(self) -> None:
-        """Durable, then named by the superblock, then noted (D3; journal.J1)."""
+        """Durable, then named by the superblock, then noted."""
         ended, self._ended, self._ended_bytes = self._ended, [], 0
         if not ended:
             return
@@ -286,7 +286,7 @@ class CopiedFiles:
 
     # -- ending --------------------------------------------------------------------------------------------------------
     def finish(self, term: int, config: pb.RaftConfigPB) -> None:
-        """Turn the downloaded files into a READY replica (D2).
+        """Turn the downloaded files into a READY replica.
 
         Args:
             term, config: The source's term and RaftConfigPB, no older than the log.

@@ -1,12 +1,12 @@
 """The source of a tablet copy: anchors a tablet's files as of one moment until the copy ends. Does blocking I/O.
 
-H1  The superblock and log are a state that a crash at that moment could have left: no COMMIT refers to a store that
-    only a later superblock knows, and all COMMITs that the superblock's stores need are present.
-H2  A file stays readable until it is released, even if the tablet replaces the block or log GC removes the segment.
-    Closing the tablet releases all files, because the next opener knows nothing of readers and frees the space of old
-    blocks.
-H3  A log anchor shows what is held. It advances as segments are read to their end. Only the newest of those stay,
-    because their readers may not have received the last chunk.
+- The superblock and log are a state that a crash at that moment could have left: no COMMIT refers to a store that only
+  a later superblock knows, and all COMMITs that the superblock's stores need are present.
+- A file stays readable until it is released, even if the tablet replaces the block or log GC removes the segment.
+  Closing the tablet releases all files, because the next opener knows nothing of readers and frees the space of old
+  blocks.
+- A log anchor shows what is held. It advances as segments are read to their end. Only the newest of those stay, because
+  their readers may not have received the last chunk.
 
 Thread-safe: many threads may read while one releases. May not touch: sockets.
 """
@@ -105,7 +105,7 @@ class _VerifiedSegment(_SegmentFile):
     def read(self, offset: int = 0, size: int | None = None) -> bytes:
         data = super().read(offset, size)
         if not self._is_verified:
-            with suppress(NotFound):        # Log GC may have removed the segment, which stays readable (H2).
+            with suppress(NotFound):        # Log GC may have removed the segment, which stays readable.
                 verify_written(self.path, self._end_offset)
             self._is_verified = True
         return data
@@ -154,7 +154,7 @@ class HeldFiles:
         return found
 
     def note_read(self, file: FileId) -> None:
-        """Record that a file was read to its end. A segment is released once some later ones were read too (H3)."""
+        """Record that a file was read to its end. A segment is released once some later ones were read too."""
         if file.kind is not FileKind.SEGMENT:
             return
         with self._lock:
@@ -174,7 +174,7 @@ class HeldFiles:
 
 
 def held_from(sequences: Sequence[int], read: set[int]) -> int:
-    """Return the position of the first segment that must be retained (H3). Pure."""
+    """Return the position of the first segment that must be retained. Pure."""
     first_unread = next((at for at, sequence in enumerate(sequences) if sequence not in read), len(sequences))
     return max(first_unread - _READ_KEPT, 0)
 
@@ -225,7 +225,7 @@ class FileHolder:
                           "copy")
 
     def close(self) -> None:
-        """Release all held files. Call it before the tablet's blocks and log are closed (H2)."""
+        """Release all held files. Call it before the tablet's blocks and log are closed."""
         with self._lock:
             held, self._held = self._held, None
         for files in held or ():
@@ -242,7 +242,7 @@ class FileHolder:
     def _try_to_hold(self, owner: str) -> HeldFiles | None:
         """Try to hold the files.
 
-        Returns None if the superblock changed meanwhile, and so may not match the log (H1).
+        Returns None if the superblock changed meanwhile, and so may not match the log.
         """
         self._log.flush()       # the COMMITs of what was applied are in the log
         superblock = self._metadata.message

@@ -8,8 +8,8 @@
 
 Integers are little-endian. Anything after the last intact record was being written at a crash.
 
-J1  A record is durable when `add` returns, and its block was durable before.
-J2  The name has Kudu's infix for temporary files, so a Kudu server that starts here removes it and aborts the copy.
+- A record is durable when `add` returns, and its block was durable before.
+- The name has Kudu's infix for temporary files, so a Kudu server that starts here removes it and aborts the copy.
 """
 import os
 import struct
@@ -76,7 +76,7 @@ class CopyJournal:
         self.source, self.blocks, self._size_bytes = source, {}, len(head) + _CRC.size
 
     def add(self, blocks: Iterable[tuple[int, KeptBlock]]) -> None:
-        """Durably record blocks, keyed by their ids at the source (J1)."""
+        """Durably record blocks, keyed by their ids at the source."""
         found = dict(blocks)
         records = [_RECORD.pack(source_id, *kept) for source_id, kept in found.items()]
         data = b"".join(record + _CRC.pack(crc32c(record)) for record in records)

@@ -3,9 +3,9 @@
 Its blocks share containers with other tablets, and its log may be on another disk. So it is copied, into a file system
 of its own with the server's UUID and key, below a data root (fs/set_aside.py).
 
-S1  The replica itself is not changed, and the copy gets its number only once it is complete and durable.
-S2  Nothing is validated, and what cannot be read is left out.
-S3  A copy takes at most half of the space that its disk has above the reserve.
+- The replica itself is not changed, and the copy gets its number only once it is complete and durable.
+- Nothing is validated, and what cannot be read is left out.
+- A copy takes at most half of the space that its disk has above the reserve.
 """
 import contextlib
 import os
@@ -79,8 +79,7 @@ def _copy(roots: ServerRoots, blocks: BlockManager, name: str, sources: dict[Pat
 
 
 def _root_with_space(roots: ServerRoots, blocks: BlockManager, tablet_id: str, size_bytes: int) -> str:
-    """Return the data root with the most space (S3), or the one with earlier copies, so that their number is bounded.
-    """
+    """Return the data root with the most space, or the one with earlier copies, so that their number is bounded."""
     free: dict[str, float] = {}
     for directory in blocks.directories.healthy():
         space = disk_space(directory.path)

@@ -1,4 +1,4 @@
-"""Ties an open tablet's superblocks to its log, so that replay can tell an older one (replay/superblock_age.A2)."""
+"""Ties an open tablet's superblocks to its log, so that replay can tell an older one (replay/superblock_age.py)."""
 import contextlib
 from collections.abc import Iterator
 

@@ -1,8 +1,8 @@
 """Connects an open tablet to the maintenance manager: reports its statistics and runs the chosen operations.
 
-M1  Statistics come from one view. A store that is flushed meanwhile is left out; a new one appears the next time.
-M2  A store's retained log bytes are those that its flush could free. As in Kudu, the active segment does not count.
-M3  An operation does as much of its plan as still applies: other threads may have flushed or compacted since.
+- Statistics come from one view. A store that is flushed meanwhile is left out; a new one appears the next time.
+- A store's retained log bytes are those that its flush could free. As in Kudu, the active segment does not count.
+- An operation does as much of its plan as still applies: other threads may have flushed or compacted since.
 
 The tablet holds a strong reference to this object, the scheduler a weak one. May not touch: files, except through the
 objects that it is given.
@@ -99,7 +99,7 @@ class MaintainedTablet:
         return facts
 
     def run(self, action: Action) -> bool:
-        """Run the action (M3) and propagate its errors. A GC of several rowsets tries all before raising."""
+        """Run the action and propagate its errors. A GC of several rowsets tries all before raising."""
         if action.kind == "log_gc":
             return self._leader.collect_log() > 0
         if action.kind == "block_gc":
@@ -152,7 +152,7 @@ def _each(step: Callable[[int], Done | None], rowset_ids: Iterable[int]) -> bool
 
 
 def _stores(view: View, anchors: dict[str, AnchorFacts]) -> Iterator[StoreInMemory]:
-    """Yield the in-memory stores that hold rows, changes or log segments, and have an anchor (M1)."""
+    """Yield the in-memory stores that hold rows, changes or log segments, and have an anchor."""
     for memory in view.memory:
         name = memrowset_name(memory.id)
         # Until its first flush a tablet keeps its whole log, which writes that change nothing also fill.

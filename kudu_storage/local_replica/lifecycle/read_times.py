@@ -2,9 +2,9 @@
 
 The file (wal/number_file.py) is hidden, so neither Kudu's servers nor wal/reader.py take it for a segment.
 
-P1  A time is promised once the record on disk is at or above it. The record advances by AHEAD at once, so promises cost
-    one sync in that interval. After a crash, timestamps may be that far ahead of the clock.
-P2  After close(), the record holds the last promised time.
+- A time is promised once the record on disk is at or above it. The record advances by AHEAD at once, so promises cost
+  one sync in that interval. After a crash, timestamps may be that far ahead of the clock.
+- After close(), the record holds the last promised time.
 """
 import os
 from typing import Final

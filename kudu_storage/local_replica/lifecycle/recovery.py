@@ -59,7 +59,7 @@ def rows_of(superblock: Superblock, recovered: RecoveredRows, metadata: TabletMe
     flushed = [with_store(rowset, metadata.take_delta_store_id(rowset.id)) for rowset in recovered.rowsets]
     view = View(recovered.layout, recovered.schema_version,
                 (MemStore(recovered.rows, metadata.take_mem_rowset_id()),)).with_rowsets(tuple(flushed))
-    newest = newest_flushed(recovered.rowsets)    # The clock must not fall behind a flushed row (internals/tablet.C8).
+    newest = newest_flushed(recovered.rowsets)    # The clock must not fall behind a flushed row.
     applied = max(recovered.applied_timestamp, newest)
     flushed_before = is_flushed(superblock)
     history = _history_of(superblock, recovered, applied, age_of_history(superblock, history_seconds), metadata.path,

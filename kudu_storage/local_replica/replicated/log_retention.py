@@ -2,14 +2,13 @@
 
 The Raft member appends operations to the same log concurrently, and the applier appends COMMITs. Thread-safe.
 
-K1  A COMMIT that was lost to a full disk, or never built, is a permanent error: no store is recorded as flushed after
-    it (internals/tablet.C2).
-K2  The last applied operation stays in the log with its COMMIT, because the next start learns its term from it.
-K3  Operations that a peer lacks are retained, up to `segments_max` segments. Beyond that the peer needs a tablet copy.
-K4  A schema change is retained until the header of the first retained segment has its columns. Segments can begin
-    between the change's append and its apply, and replay could not decode their writes without it.
-K5  Replaced operations are retained while a retained segment has their indexes. The log could otherwise begin among
-    them, and a server of release 0.4 or earlier could not bootstrap a copy of it.
+- A COMMIT that was lost to a full disk, or never built, is a permanent error: no store is recorded as flushed after it.
+- The last applied operation stays in the log with its COMMIT, because the next start learns its term from it.
+- Operations that a peer lacks are retained, up to `segments_max` segments. Beyond that the peer needs a tablet copy.
+- A schema change is retained until the header of the first retained segment has its columns. Segments can begin between
+  the change's append and its apply, and replay could not decode their writes without it.
+- Replaced operations are retained while a retained segment has their indexes. The log could otherwise begin among them,
+  and a server of release 0.4 or earlier could not bootstrap a copy of it.
 """
 import os
 import threading
@@ -83,7 +82,7 @@ class KeptLog:
         with self._lock:
             with self.rows.applying:
                 wanted = self.rows.wanted_anchors()
-            wanted[IN_FLIGHT_OWNER] -= 1        # The next start learns its term from the last applied operation (K2).
+            wanted[IN_FLIGHT_OWNER] -= 1        # The next start learns its term from the last applied operation.
             if self.peers_need <= wanted[IN_FLIGHT_OWNER]:
                 wanted[PEERS_OWNER] = max(self.peers_need, self._oldest_for_peers())
             for owner, index in wanted.items():
@@ -106,11 +105,11 @@ class KeptLog:
             held.move_to(index)
 
     def _oldest_for_peers(self) -> int:
-        """The oldest log index that log GC keeps for lagging peers (K3)."""
+        """The oldest log index that log GC keeps for lagging peers."""
         return max((facts.last_index or 0 for facts in self.log.segments()[:-self.segments_max]), default=0) + 1
 
     def _needed_for_replay(self, plan: GcPlan) -> tuple[str, int] | None:
-        """Return the owner and index of an anchor that the plan lacks (K4, K5). It would retain more segments."""
+        """Return the owner and index of an anchor that the plan lacks. It would retain more segments."""
         if not plan.remove or (first_index := plan.first_kept_index) is None:
             return None
         if any((facts.last_index or 0) >= first_index for facts in self.log.segments()[:len(plan.remove)]):

@@ -1,8 +1,8 @@
 """Makes log GC atomic when the deleted segments contain a schema change. Does blocking I/O.
 
 Segments are removed one by one. A crash in between could leave a log that begins after the change but has the old
-columns in its first header, and cannot be replayed (log_retention.K4). So a hidden file first records where the log is
-to begin, and the next start finishes the GC. The file stays valid as long as the directory exists.
+columns in its first header, and cannot be replayed. So a hidden file first records where the log is to begin, and the
+next start finishes the GC. The file stays valid as long as the directory exists.
 """
 from kudu_storage._native.base.disk import Disk
 from kudu_storage.fs.files.checked_json import load_record, replace_record

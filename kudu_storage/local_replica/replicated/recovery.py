@@ -1,7 +1,7 @@
 """Tablet bootstrap: rebuilds a replica's in-memory rows in one pass over its log. Does blocking I/O.
 
-O1  An operation is applied if it or a later one has a COMMIT. The rest stay pending until Raft commits or aborts them.
-O2  A replica that has voted but has no log is corrupt, not new: it may have acknowledged operations (verdict.V4).
+- An operation is applied if it or a later one has a COMMIT. The rest stay pending until Raft commits or aborts them.
+- A replica that has voted but has no log is corrupt, not new: it may have acknowledged operations.
 """
 import contextlib
 import shutil
@@ -63,8 +63,7 @@ class RecoveredReplica:
 
 
 def prepare_log_directory(files: TabletFiles, superblock: Superblock, consensus: ConsensusMetadata, disk: Disk) -> None:
-    """Ensure that the tablet's log directory exists and holds its complete log. Raises MissingSegment (O2), DiskError.
-    """
+    """Ensure that the tablet's log directory exists and holds its complete log. Raises MissingSegment, DiskError."""
     directory = files.wal_dir
     recovery = directory.with_name(directory.name + RECOVERY_SUFFIX)
     if is_dir(recovery):       # a Kudu server was stopped while it copied the log from there

@@ -3,10 +3,10 @@
 Numbers go through the native conversion of data frames, and text through the parser of imported files, so a value means
 the same however it is written. SQL has three rules of its own:
 
-C1  A number is rounded to fit a FLOAT or DOUBLE column, because `3.14159265` is a DECIMAL to DuckDB.
-C2  A DOUBLE with more digits than that type keeps fits no exact column: DuckDB may have rounded a literal to make it.
-C3  A time without a zone is in the connection's TimeZone, as it is in a WHERE clause. That is UTC unless it was set.
-    Until then, only the statement's own text may have such a time on a machine that is not in UTC.
+- A number is rounded to fit a FLOAT or DOUBLE column, because `3.14159265` is a DECIMAL to DuckDB.
+- A DOUBLE with more digits than that type keeps fits no exact column: DuckDB may have rounded a literal to make it.
+- A time without a zone is in the connection's TimeZone, as it is in a WHERE clause. That is UTC unless it was set.
+  Until then, only the statement's own text may have such a time on a machine that is not in UTC.
 """
 from collections.abc import Callable, Collection
 from typing import Any, Final
@@ -74,7 +74,7 @@ class Converter:
         return self._arrow.type_for_alias(names.get(column.type.name, column.type.name))
 
     def needs_zone(self, column: ColumnSchema, place: int) -> bool:
-        """Whether the times at this place of the query's result must have a zone (C3)."""
+        """Whether the times at this place of the query's result must have a zone."""
         return column.type.name == "UNIXTIME_MICROS" and place in self.places_without_zone()
 
     def convert(self, values: Any, column: ColumnSchema, needs_zone: bool = False) -> Any:
@@ -103,7 +103,7 @@ class Converter:
                 return values.cast(target)
             case "text", _:
                 return self._of_texts(values.cast(self._arrow.large_string()), column, needs_zone)
-            case "decimal", "real":     # To DuckDB, `3.14159265` is a DECIMAL (C1).
+            case "decimal", "real":     # To DuckDB, `3.14159265` is a DECIMAL.
                 return self._of_texts(values.cast(self._arrow.large_string()), column)
             case "integer" | "real", "real":
                 rounded = values.cast(target, safe=False)
@@ -136,7 +136,7 @@ class Converter:
                 is_doubtful = self._compute.match_substring_regex(values.cast("string"), _MORE_THAN_15_DIGITS) \
                     if column.type.is_decimal else \
                     self._compute.greater(self._compute.abs(values.cast("double")), _EXACT_INTEGER_MAX)
-                self._refuse(is_doubtful, values, column, _ROUNDS)  # DuckDB may have rounded a literal to make it (C2).
+                self._refuse(is_doubtful, values, column, _ROUNDS)  # DuckDB may have rounded a literal to make it.
                 layout = {4: "f", 8: "g"}[width]
             case "decimal":
                 layout = f"d:{kind.precision},{kind.scale},{8 * width}"
@@ -211,7 +211,7 @@ class Converter:
         return result
 
     def _from_local(self, values: Any) -> Any:
-        """Return the instants of times without a zone (C3)."""
+        """Return the instants of times without a zone."""
         instants = values if self._zone in UTC_NAMES else self._evaluated("#1::TIMESTAMPTZ", values)
         return instants.cast(self._arrow.timestamp("us", "UTC"))
 
@@ -241,7 +241,7 @@ class Converter:
 
 
 def without_zone(column_name: str) -> InvalidArgument:
-    """Return the error for a time from a frame, a file or a parameter (C3)."""
+    """Return the error for a time from a frame, a file or a parameter."""
     return InvalidArgument(f"a time for column {column_name!r} {NO_ZONE}",
                            advice="SET GLOBAL TimeZone = 'UTC', or the zone that such times are in")
 

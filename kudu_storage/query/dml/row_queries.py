@@ -73,7 +73,7 @@ def _of_change(change: Change, schema: Schema) -> RowQuery:
 
 
 def _returned_columns(change: Change, schema: Schema) -> list[ColumnSchema]:
-    """Return the columns that a statement names, to save their lookup (checked_writes.H1).
+    """Return the columns that a statement names, to save their lookup.
 
     Text that is only tested for a value need not be UTF-8, so DuckDB must not get it.
     """

@@ -96,7 +96,7 @@ class ReplayDriver:
         return True
 
     def _follow_transaction(self) -> None:
-        """Hold a transaction's write, or apply a participant operation (transactions.X1)."""
+        """Hold a transaction's write, or apply a participant operation."""
         index, op_type, timestamp, request, result = self.replayer.event_operation
         try:
             if op_type == WRITE_OP:

@@ -18,7 +18,7 @@ class FoundLog:
     """A log that is open for replay. `segments` are replayed in order, and `passed_over` has the reports of the others.
 
     `begins_unread` and `goes_on_unread` say whether there are other segments before or after them. `generation` is that
-    of the latest superblock that was written for this log (superblock_age.A2). If the log continues a backup's,
+    of the latest superblock that was written for this log (superblock_age.py). If the log continues a backup's,
     `backup_index` and `backup_timestamp` are those of the backup's last operation, and `parts` has each of the
     continuation's by the position of its first segment.
     """

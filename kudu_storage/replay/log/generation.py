@@ -1,4 +1,4 @@
-"""The hidden file beside a tablet's log that describes its latest superblock (superblock_age.A2).
+"""The hidden file beside a tablet's log that describes its latest superblock (superblock_age.py).
 
 Its number is the superblock's generation. Kudu drops that from a superblock, so the file's details are the ids of the
 flushed stores, which Kudu keeps: the last MemRowSet, then each rowset and its last DeltaMemStore; i64, little-endian.

@@ -3,11 +3,11 @@
 A segment header carries the schema that was current when the segment was opened, but has no checksum. All other schemas
 are checksummed: those in the superblock, in ALTER_SCHEMA operations, and in each write. Therefore:
 
-E1  A superblock with the same schema version is authoritative.
-E2  Otherwise the headers of that version vote, and a header that differs from the winner is reported.
-E3  Whatever rests on headers alone is trusted only as far as ALTERs and writes confirm it. Each write that maps onto a
-    column confirms its name, type and key role (a mismatch stops replay). The next ALTER that still has the column
-    confirms its id, and any ALTER or write its default. Facts that nothing used need no confirmation.
+- A superblock with the same schema version is authoritative.
+- Otherwise the headers of that version vote, and a header that differs from the winner is reported.
+- Whatever rests on headers alone is trusted only as far as ALTERs and writes confirm it. Each write that maps onto a
+  column confirms its name, type and key role (a mismatch stops replay). The next ALTER that still has the column
+  confirms its id, and any ALTER or write its default. Facts that nothing used need no confirmation.
 """
 from collections import Counter
 from collections.abc import Sequence
@@ -32,7 +32,7 @@ class Choice:
 
     schema: Schema
     version: int
-    proved: bool                                                # by the superblock (E1) or by a second header (E2)
+    proved: bool                                                # by the superblock or by a second header
     outvoted: list[int] = field(default_factory=list)           # sequence numbers of headers that differ
 
 
@@ -75,7 +75,7 @@ def _facts(c: ColumnSchema) -> tuple[object, ...]:
 
 def doubts(choice: Choice, alters: Sequence[Schema], client_schemas: Sequence[Schema],
            defaults_used: Sequence[str]) -> list[str]:
-    """Describe what the replay relied on without confirmation (E3). The list is empty if all is confirmed.
+    """Describe what the replay relied on without confirmation. The list is empty if all is confirmed.
 
     Args:
         choice: The result of choose_initial.

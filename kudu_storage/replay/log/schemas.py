@@ -94,7 +94,7 @@ class LogSchemas:
         self.highest_column_id = max(self.highest_column_id, _highest_id(altered.layout.schema))
 
     def doubts(self) -> list[str]:
-        """Describe what the rows rely on that only a segment header confirms (schema_evidence.E3)."""
+        """Describe what the rows rely on that only a segment header confirms."""
         return doubts(self._choice, self._alters, self._clients, self.first.defaults_used)
 
 

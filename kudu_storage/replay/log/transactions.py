@@ -1,11 +1,11 @@
 """Follows the multi-row transactions in a Kudu server's log, as a participant does (tablet/txn_participant.cc). Pure.
 
-X1  A transaction's writes are held until its FINALIZE_COMMIT. They are then applied at the commit timestamp, each in
-    the schema under which it was written. ABORT_TXN drops them.
-X2  That gives the rows which the server had, because a transaction only inserts, and locks the tablet until it ends.
-    Without that lock two writes can insert one key, which the applier reports as a contradiction.
-X3  The superblock's `txn_metadata` may know more than the log, and the reverse. A transaction is unfinished if neither
-    has its outcome, or if writes of it are still held. The rows omit it.
+- A transaction's writes are held until its FINALIZE_COMMIT. They are then applied at the commit timestamp, each in the
+  schema under which it was written. ABORT_TXN drops them.
+- That gives the rows which the server had, because a transaction only inserts, and locks the tablet until it ends.
+  Without that lock two writes can insert one key, which the applier reports as a contradiction.
+- The superblock's `txn_metadata` may know more than the log, and the reverse. A transaction is unfinished if neither
+  has its outcome, or if writes of it are still held. The rows omit it.
 """
 from collections import defaultdict
 from collections.abc import Mapping
@@ -43,7 +43,7 @@ class Transactions:
         self._held: defaultdict[int, list[HeldWrite]] = defaultdict(list)
 
     def hold(self, txn_id: int, write: HeldWrite) -> None:
-        """Keep a write until its transaction ends (X1), unless the superblock shows that it is not needed."""
+        """Keep a write until its transaction ends, unless the superblock shows that it is not needed."""
         state = self._state(txn_id)
         if not state.aborted and not (state.flushed_committed_mrs and self._has_rowsets):
             self._held[txn_id].append(write)
@@ -83,7 +83,7 @@ class Transactions:
         return self._states[txn_id]
 
     def unfinished(self) -> dict[int, int]:
-        """Return the unfinished transactions (X3) by id, each with the timestamp of its BEGIN_COMMIT, or else 0."""
+        """Return the unfinished transactions by id, each with the timestamp of its BEGIN_COMMIT, or else 0."""
         return {txn_id: state.commit_mvcc_op_timestamp
                 for txn_id, state in sorted({**self._recorded, **self._states}.items())
                 if txn_id in self._held or not (state.aborted or state.commit_timestamp)}

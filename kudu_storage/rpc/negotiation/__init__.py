@@ -10,10 +10,10 @@
                                         <-          SASL_SUCCESS                    or the same
     connection context, first RPCs      ->
 
-N1  A client sends no secret and no RPC before all its requirements are met (terms.py decides that).
-N2  A server reports a user only once the negotiation is done (server_terms.py chooses the method). It accepts an
-    unproven name (PLAIN) only if it requires no authentication, and only from trusted addresses.
-N3  After an error, a negotiation accepts no more input. A server sends its `farewell` before it closes.
+- A client sends no secret and no RPC before all its requirements are met (terms.py decides that).
+- A server reports a user only once the negotiation is done (server_terms.py chooses the method). It accepts an unproven
+  name (PLAIN) only if it requires no authentication, and only from trusted addresses.
+- After an error, a negotiation accepts no more input. A server sends its `farewell` before it closes.
 May not touch: sockets. Only Kerberos reads files and contacts other machines, in steps that the connection runs as
 Work.
 """

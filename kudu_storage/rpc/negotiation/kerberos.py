@@ -9,11 +9,11 @@
                                         <-  SASL_SUCCESS a nonce; the channel binding, signed
     connection context: the nonce, signed
 
-G1  The package gssapi is imported only when a server asks for Kerberos.
-G2  A client's steps may read files and wait for a KDC, and a server's first step reads its keytab. None of them may run
-    on the event loop.
-G3  With TLS, the server signs the channel binding of its certificate. If that is not the certificate of the handshake,
-    there is a man in the middle.
+- The package gssapi is imported only when a server asks for Kerberos.
+- A client's steps may read files and wait for a KDC, and a server's first step reads its keytab. None of them may run
+  on the event loop.
+- With TLS, the server signs the channel binding of its certificate. If that is not the certificate of the handshake,
+  there is a man in the middle.
 """
 import hmac
 import os

@@ -1,9 +1,9 @@
 """A server's Kerberos keys, with which it decrypts clients' tickets and obtains its own. All functions may block.
 
-Y1  The process's environment and ticket cache are not modified, so servers and clients can share a process.
-Y2  There is no replay cache: a client must sign a fresh nonce before it may send RPCs.
-Y3  A principal of another realm maps to a plain user name only by a rule in krb5.conf. Otherwise kudu/x@OTHER, of any
-    realm that ours trusts, would be the service user.
+- The process's environment and ticket cache are not modified, so servers and clients can share a process.
+- There is no replay cache: a client must sign a fresh nonce before it may send RPCs.
+- A principal of another realm maps to a plain user name only by a rule in krb5.conf. Otherwise kudu/x@OTHER, of any
+  realm that ours trusts, would be the service user.
 """
 import ctypes
 import os
@@ -49,7 +49,7 @@ class Keytab:
         return gssapi.Credentials(usage="initiate", name=self._name, mechs=[mechanism], store=self._store)
 
     def user_of(self, principal: str) -> str:
-        """Return the principal's user name for ACLs (Y3). Raises AuthenticationRefused."""
+        """Return the principal's user name for ACLs. Raises AuthenticationRefused."""
         if principal.startswith("WELLKNOWN/ANONYMOUS@"):
             raise AuthenticationRefused("anonymous Kerberos tickets are not accepted")
         by_rule = _local_name(principal) if self._auth_to_local else None

@@ -1,7 +1,7 @@
 """One TLS session as bytes in and bytes out: first within the negotiation, and then possibly for the entire stream.
 
-Q1  As in Kudu, host names are not verified: a peer with a certificate from the cluster's CA belongs to the cluster.
-Q2  A context trusts only the given CAs. The machine's own trust store is never read.
+- As in Kudu, host names are not verified: a peer with a certificate from the cluster's CA belongs to the cluster.
+- A context trusts only the given CAs. The machine's own trust store is never read.
 May not touch: sockets, files.
 """
 import contextlib

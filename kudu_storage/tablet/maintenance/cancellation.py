@@ -1,7 +1,7 @@
 """Tracks the maintenance operations in progress on each thread, and pauses or cancels them.
 
 An operation (a "step") calls check() between the chunks that it writes. An error raised there is rolled back like any
-other (tablet/maintenance/operations.F1).
+other (tablet/maintenance/operations.py).
 """
 import contextlib
 import threading

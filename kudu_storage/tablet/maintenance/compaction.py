@@ -5,7 +5,7 @@ TabletMetadata.commit makes durable with it. The caller holds the locks that doc
 swaps the view afterwards. Python handles batches, never rows; memory use is a batch or two for each input, and
 with scratch space it does not depend on the length of a row's history.
 
-N1  Inputs are only read. After an error, dropping the transaction leaves everything as it was (internals/tablet.C7).
+Inputs are only read. After an error, dropping the transaction leaves everything as it was.
 
 May block on disk. May not touch: the log, the superblock's file.
 """

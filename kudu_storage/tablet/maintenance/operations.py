@@ -7,19 +7,19 @@ these locks allow:
 
 They are taken in this order, rowsets by id. TabletRows swaps the view between two write operations.
 
-F1  When a step fails, the view is unchanged, its new blocks are deleted, and its inputs stay in use
-    (internals/tablet.C7). One effect remains: a MemRowSet or DeltaMemStore that was swapped out accepts no more rows,
-    stays readable, and is written first by the next flush.
-F2  If it is unknown which superblock a power loss would leave, the tablet fails. Otherwise changes would go to stores
-    that the other superblock records as flushed.
-F3  Replaced blocks are deleted once no scan holds a view that includes them: at the end of the step, or later by
-    `collect_blocks`.
-F4  A tablet with blocks in a failed data directory fails entirely. A tablet without any continues in the other
-    directories. The superblock that lists new blocks also lists all directories that they may be in.
-F5  Each step is one `uninterrupted` block. A signal handler's exception is raised from a wait for a lock, or between
-    two chunks of output that no superblock lists yet. F1 then holds, as for any error. Recording is atomic.
-F6  A reentrant call from within a step of the same thread raises CalledWithin instead of waiting for that step.
-F7  A step adds nothing to the block cache. It reads its inputs once, and would evict what others need.
+- When a step fails, the view is unchanged, its new blocks are deleted, and its inputs stay in use. One effect remains:
+  a MemRowSet or DeltaMemStore that was swapped out accepts no more rows, stays readable, and is written first by the
+  next flush.
+- If it is unknown which superblock a power loss would leave, the tablet fails. Otherwise changes would go to stores
+  that the other superblock records as flushed.
+- Replaced blocks are deleted once no scan holds a view that includes them: at the end of the step, or later by
+  `collect_blocks`.
+- A tablet with blocks in a failed data directory fails entirely. A tablet without any continues in the other
+  directories. The superblock that lists new blocks also lists all directories that they may be in.
+- Each step is one `uninterrupted` block. A signal handler's exception is raised from a wait for a lock, or between two
+  chunks of output that no superblock lists yet. The view is then unchanged, as after any error. Recording is atomic.
+- A reentrant call from within a step of the same thread raises CalledWithin instead of waiting for that step.
+- A step adds nothing to the block cache. It reads its inputs once, and would evict what others need.
 
 May not touch: the log, except through its LogOwner.
 """
@@ -154,8 +154,7 @@ class Maintenance:
         """Flush all in-memory rows to disk, without blocking writes. Returns None if there were none.
 
         With `releases_log`, a tablet that has never had a row is flushed too, so that log GC can begin.
-        Raises NoSpace, DirectoryFailed, DiskError, LogPoisoned or TabletFailed. A failure leaves the view unchanged
-        (F1).
+        Raises NoSpace, DirectoryFailed, DiskError, LogPoisoned or TabletFailed. A failure leaves the view unchanged.
         """
         with self._step(), self._flushing:
             found = self._flush_all_memory()
@@ -217,7 +216,7 @@ class Maintenance:
         return done
 
     def flush_all_deltas(self) -> None:
-        """Flush every DeltaMemStore, the small ones together (policies.P4). Raises as flush_memory()."""
+        """Flush every DeltaMemStore, the small ones together (policies.py). Raises as flush_memory()."""
         for rowset_ids in _flush_batches(self._rows.view.flushed):
             try:
                 self.flush_deltas(*rowset_ids)
@@ -597,7 +596,7 @@ class Maintenance:
                 self._running.append(me)
             try:
                 self.require_usable()
-                set_thread_caching(False)       # A step reads its inputs once, and would evict what others need (F7).
+                set_thread_caching(False)       # A step reads its inputs once, and would evict what others need.
                 yield
             finally:
                 set_thread_caching(True)
@@ -606,8 +605,7 @@ class Maintenance:
                     self._idle.notify_all()
 
     def require_usable(self) -> None:
-        """Raise TabletClosed or TabletFailed if the tablet is unusable, including after a data directory failed (F4).
-        """
+        """Raise TabletClosed or TabletFailed if the tablet is unusable, including after a data directory failed."""
         self._rows.require_usable()
         try:
             self._metadata.check_directories()
@@ -644,13 +642,13 @@ class Maintenance:
 
     @contextlib.contextmanager
     def _new_blocks(self, without: Callable[[OutputRowSets], OutputRowSets]) -> Iterator[NewBlocks]:
-        """Yield the blocks to record. On failure they are deleted, and `without` detaches the output rowsets (F1)."""
+        """Yield the blocks to record. On failure they are deleted, and `without` detaches the output rowsets."""
         new_blocks = NewBlocks(self._blocks, self._blocks.renewed_group(self._metadata.data_dirs))
         try:
             yield new_blocks
         except BaseException as error:
             failure = self._metadata.failed
-            if failure is not None:             # A power loss could leave either superblock (F2).
+            if failure is not None:             # A power loss could leave either superblock.
                 self._rows.fail(f"writing the superblock failed, so it is unknown which version is on disk: {failure}")
                 raise
             self._rows.swap(lambda view: replace(view, outputs=without(view.outputs)))

@@ -1,8 +1,8 @@
 """Deletes the blocks that a tablet's superblock no longer references, once no scan can read them.
 
-O1  A rowset is protected before the superblock orphans any of its blocks, and for as long as a view holds it.
-O2  The orphans are listed before the protected rowsets are. A step that commits in between therefore adds nothing to
-    what is deleted.
+- A rowset is protected before the superblock orphans any of its blocks, and for as long as a view holds it.
+- The orphans are listed before the protected rowsets are. A step that commits in between therefore adds nothing to what
+  is deleted.
 
 Thread-safe. Does blocking I/O. May not touch: the log.
 """
@@ -23,7 +23,7 @@ class OrphanedBlocks:
         self._protected: WeakMembers[DiskRowSet] = WeakMembers()
 
     def protect(self, rowsets: Iterable[FlushedRowSet]) -> None:
-        """Call this for rowsets that are about to leave the tablet's view (O1)."""
+        """Call this for rowsets that are about to leave the tablet's view."""
         for flushed in rowsets:
             self._protected.add(flushed.disk)
 

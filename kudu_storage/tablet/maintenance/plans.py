@@ -1,7 +1,7 @@
 """The plan of a maintenance operation: what it will read, write and free. Pure: values, text and JSON.
 
-Q1  Read sizes are the current sizes of files and stores. Written sizes are bounds or estimates, and are marked so.
-Q2  The log shrinks only up to the lowest remaining anchor, not by all that a freed anchor held. A plan gives both.
+- Read sizes are the current sizes of files and stores. Written sizes are bounds or estimates, and are marked so.
+- The log shrinks only up to the lowest remaining anchor, not by all that a freed anchor held. A plan gives both.
 
 The numbers exclude changes that arrive while the action runs.
 """
@@ -47,7 +47,7 @@ class Plan:
         writes: The new files.
         removes: The files that are removed once no scan reads them.
         anchors_freed: The log anchors that are released, lowest index first.
-        log_bytes_freed: How much of the anchored log no longer needs to be retained (Q2).
+        log_bytes_freed: How much of the anchored log no longer needs to be retained.
         held_by: The lowest remaining anchor.
     """
 

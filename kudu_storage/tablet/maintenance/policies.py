@@ -4,7 +4,7 @@ op_scores.py has the priorities (Kudu's util/maintenance_manager.cc) and the sco
 statistics into its candidates. As in Kudu, a tablet has at most one for each purpose:
 
     flush_memrowset  all in-memory rows; their age is that of the oldest change
-    flush_deltas     the store that retains the most log; as memory fills, its size counts instead (and P4)
+    flush_deltas     the store that retains the most log; as memory fills, its size counts instead
     minor_delta      the rowset with the most REDO files
     major_delta      the rowset with the most changes for its size
     merge            the set of rowsets that lowers the tablet's average height most, within the budget
@@ -14,18 +14,18 @@ statistics into its candidates. As in Kudu, a tablet has at most one for each pu
     log_gc           the log segments that are not needed
     block_gc         the replaced blocks that no scan reads any more
 
-P1  What a running action rewrites, or what failed recently, is listed in Withheld and not chosen. The rest of the
-    tablet remains eligible.
-P2  A merge of rowsets whose history is mostly ancient waits for undo_gc, which drops it unread (Kudu's
-    --rowset_compaction_ancient_delta_max_ratio).
-P3  During a bulk load or a burst of large scans, large rowsets are merged only while the average height exceeds
-    BUSY_HEIGHT_MAX. Such work gains little from a lower height, and needs the CPU and the disk itself. To keep the
-    height near 1 during a load would rewrite the whole tablet again and again. Kudu has no such rule.
-P4  Small DeltaMemStores that are due, by their age or by memory pressure, are flushed together. The syncs and the
-    superblock of a flush cost far more than their changes. Kudu flushes one at a time. After such a flush has failed,
-    each of its stores is flushed alone until that succeeds, so that one rowset's error keeps no other in memory.
-P5  For the same reason, a rowset that has changes in memory, and so will get another REDO file, has no minor compaction
-    until it has CHANGING_REDO_FILES_MIN of them.
+- What a running action rewrites, or what failed recently, is listed in Withheld and not chosen. The rest of the tablet
+  remains eligible.
+- A merge of rowsets whose history is mostly ancient waits for undo_gc, which drops it unread (Kudu's
+  --rowset_compaction_ancient_delta_max_ratio).
+- During a bulk load or a burst of large scans, large rowsets are merged only while the average height exceeds
+  BUSY_HEIGHT_MAX. Such work gains little from a lower height, and needs the CPU and the disk itself. To keep the height
+  near 1 during a load would rewrite the whole tablet again and again. Kudu has no such rule.
+- Small DeltaMemStores that are due, by their age or by memory pressure, are flushed together. The syncs and the
+  superblock of a flush cost far more than their changes. Kudu flushes one at a time. After such a flush has failed,
+  each of its stores is flushed alone until that succeeds, so that one rowset's error keeps no other in memory.
+- For the same reason, a rowset that has changes in memory, and so will get another REDO file, has no minor compaction
+  until it has CHANGING_REDO_FILES_MIN of them.
 """
 import math
 from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
@@ -60,12 +60,12 @@ PRIORITY_FACTOR: Final = 1.1
 PRIORITY_MAX: Final = 5
 # Kudu's --rowset_compaction_ancient_delta_max_ratio.
 ANCIENT_SHARE_MAX: Final = 0.2
-# P3: the rate of inserts into one tablet that counts as a bulk load, the height that it may reach, and the mean size of
+# The rate of inserts into one tablet that counts as a bulk load, the height that it may reach, and the mean size of
 # rowsets that are merged all the same, which is cheap and bounds their number.
 LOADING_BYTES_PER_S: Final = 1 << 20
 BUSY_HEIGHT_MAX: Final = 12
 SMALL_ROWSET_BYTES: Final = 4 << 20
-# P4: the memory and the number of the stores in one flush. None of them is freed before all are written.
+# The memory and the number of the stores in one flush. None of them is freed before all are written.
 FLUSH_BATCH_BYTES_MAX: Final = 8 << 20
 FLUSH_BATCH_STORES_MAX: Final = 64
 CHANGING_REDO_FILES_MIN: Final = 5
@@ -119,12 +119,12 @@ class Option:
 
 @struct(frozen=True)
 class Withheld:
-    """The parts of one tablet that must not be chosen (P1)."""
+    """The parts of one tablet that must not be chosen."""
 
     kinds: frozenset[Kind] = frozenset()                            # nothing of these kinds
     rowset_ids: frozenset[int] = frozenset()                        # nothing on these rowsets
     failed: frozenset[tuple[Kind, int]] = frozenset()               # nothing of that kind on that rowset
-    unbatched_ids: frozenset[int] = frozenset()                     # no flush of these rowsets with others (P4)
+    unbatched_ids: frozenset[int] = frozenset()                     # no flush of these rowsets with others
 
     def takes(self, kind: Kind, rowset_id: int) -> bool:
         return rowset_id not in self.rowset_ids and (kind, rowset_id) not in self.failed
@@ -150,7 +150,7 @@ def next_action[Key: Hashable](tablets: Mapping[Key, TabletFacts], memory: Memor
     """Return the tablet's key and the action to run now, or None if nothing is worthwhile.
 
     `tablets` and `withheld` may have any keys, because a process may hold several replicas of one tablet. `dice`
-    returns a random number from 0 to 1, and is called only when needed. `is_scanning` tells of a burst of scans (P3).
+    returns a random number from 0 to 1, and is called only when needed. `is_scanning` tells of a burst of scans.
     """
     if not policy.enabled:
         return None
@@ -216,7 +216,7 @@ def _flushes(facts: TabletFacts, policy: MaintenancePolicy, memory: MemoryFacts,
 
 def _flush_batch(first: StoreInMemory, due: Iterable[StoreInMemory], unbatched_ids: frozenset[int]
                  ) -> list[StoreInMemory]:
-    """Return a DeltaMemStore and the oldest others that fit into one flush with it (P4)."""
+    """Return a DeltaMemStore and the oldest others that fit into one flush with it."""
     batch, room_bytes = [first], FLUSH_BATCH_BYTES_MAX - first.memory_bytes
     others = (store for store in due
               if store is not first and unbatched_ids.isdisjoint((first.rowset_id, store.rowset_id)))
@@ -236,7 +236,7 @@ def _compactions(facts: TabletFacts, policy: Policy, withheld: Withheld, is_scan
     if facts.compaction_disabled:
         return
     changed = [deltas for deltas in facts.deltas if deltas.redos]
-    # A rowset with changes in memory will get another REDO file, so it waits for more of them (P5).
+    # A rowset with changes in memory will get another REDO file, so it waits for more of them.
     ripe = (d for d in changed if d.memory_max_timestamp is None or len(d.redos) >= CHANGING_REDO_FILES_MIN)
     minor = worst_deltas((d for d in ripe if withheld.takes("minor_delta", d.rowset_id)), "minor")
     if minor is not None:
@@ -259,14 +259,14 @@ def _compactions(facts: TabletFacts, policy: Policy, withheld: Withheld, is_scan
 
 
 def _merges_wait(facts: TabletFacts, is_scanning: bool) -> bool:
-    """Return whether merges wait for the end of a bulk load or of a burst of scans (P3)."""
+    """Return whether merges wait for the end of a bulk load or of a burst of scans."""
     is_loading = any(store.rowset_id is None and store.memory_bytes > LOADING_BYTES_PER_S * _age_s(facts, store)
                      for store in facts.stores)
     return (is_loading or is_scanning) and merges_can_wait(facts)
 
 
 def merges_can_wait(facts: TabletFacts) -> bool:
-    """Return whether a tablet's rowsets are large and low enough for its merges to give way to other work (P3)."""
+    """Return whether a tablet's rowsets are large and low enough for its merges to give way to other work."""
     are_large = sum(r.data_bytes for r in facts.rowsets) > SMALL_ROWSET_BYTES * len(facts.rowsets)
     return are_large and _height(facts.rowsets) <= BUSY_HEIGHT_MAX
 

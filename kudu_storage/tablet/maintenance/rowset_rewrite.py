@@ -4,8 +4,8 @@
 2. Changes are then duplicated to the new rowsets' delta stores (the view's OutputRowSets). finish() writes the changes
    between the snapshot and the start of duplication as REDO files. Then a superblock may list the new rowsets.
 
-N1  Until a superblock lists them, this object owns the blocks that it wrote, and drop() deletes them.
-N2  The new rowsets' delta stores hold the changes since duplication began, and their REDO files hold older ones.
+- Until a superblock lists them, this object owns the blocks that it wrote, and drop() deletes them.
+- The new rowsets' delta stores hold the changes since duplication began, and their REDO files hold older ones.
 
 docs/internals/tablet.md explains the order. Does blocking I/O. May not touch: the log, the superblock, the view.
 """
@@ -23,7 +23,7 @@ from kudu_storage.tablet.stores.view import FlushedRowSet
 
 
 class NewBlocks:
-    """Blocks that no superblock lists yet (N1). `group` has the uuids of the data directories that they may be in."""
+    """Blocks that no superblock lists yet. `group` has the uuids of the data directories that they may be in."""
 
     def __init__(self, blocks: BlockManager, group: Sequence[str]) -> None:
         self._blocks = blocks

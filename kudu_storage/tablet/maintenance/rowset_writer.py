@@ -3,10 +3,10 @@
 A MemRowSet flush and a merge compaction differ only in the source of their rows (RowFeed, MissedFeed). The output
 counts once the transaction is committed and a superblock lists it; kudu_storage.tablet.stores.metadata does both.
 
-K1  Rows enter a rowset in key order. It is finished after the first batch that exceeds its target size.
-K2  A new rowset gets its id when it is begun, not when it is recorded (internals/tablet.C4).
-K3  After any error the transaction must be dropped, and none of its rowsets counts.
-K4  A finished file holds no memory, and deltas go to their file while a batch is still being made.
+- Rows enter a rowset in key order. It is finished after the first batch that exceeds its target size.
+- A new rowset gets its id when it is begun, not when it is recorded.
+- After any error the transaction must be dropped, and none of its rowsets counts.
+- A finished file holds no memory, and deltas go to their file while a batch is still being made.
 
 Python handles batches, never rows. May block on disk. Not thread-safe. May not touch: the log, the superblock.
 """
@@ -137,7 +137,7 @@ class DeltaWriter:
 
 
 def finish_files(files: list[tuple[WritableBlock, CFileWriter]]) -> int:
-    """Finish files and remove them from the list, each before the next needs memory (K4). Returns their total size."""
+    """Finish files and remove them from the list, each before the next needs memory. Returns their total size."""
     size_bytes = 0
     while files:
         block, writer = files.pop(0)
@@ -234,12 +234,12 @@ class RowSetWriter:
 # -- runs of rows ------------------------------------------------------------------------------------------------------
 def write_rows(feed: RowFeed, schema: Schema, transaction: BlockTransaction, take_rowset_id: Callable[[], int], *,
                target_bytes: int = TARGET_ROWSET_BYTES, sizes: WorkSizes = USUAL_SIZES) -> list[WrittenRowSet]:
-    """Write all rows of `feed` as rowsets of about `target_bytes` each (K1). If no row is left, there are none.
+    """Write all rows of `feed` as rowsets of about `target_bytes` each. If no row is left, there are none.
 
     Args:
         take_rowset_id: TabletMetadata.take_rowset_id.
 
-    Raises NoSpace, DirectoryFailed or DiskError, and what `feed` raises (K3).
+    Raises NoSpace, DirectoryFailed or DiskError, and what `feed` raises.
     """
     written: list[WrittenRowSet] = []
     writer: RowSetWriter | None = None

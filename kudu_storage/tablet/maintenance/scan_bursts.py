@@ -1,4 +1,4 @@
-"""Tells whether a burst of large scans is going on, for which merge compactions wait (policies.P3). Pure."""
+"""Tells whether a burst of large scans is going on, for which merge compactions wait. Pure."""
 import math
 from typing import Final
 

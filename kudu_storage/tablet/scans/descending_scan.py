@@ -1,10 +1,10 @@
 """Scans a tablet from its greatest key down: it reads a window of keys in ascending order, and returns it reversed.
 
-D1  Each window ends where the one before it began, so the result does not depend on where the windows are cut.
-D2  A window has at most `step` rows of each store. The step starts small and grows, so that a scan which stops early
-    reads little more than it returns, and a long one, or one whose predicates leave few rows, seeks seldom.
-D3  A window is held in memory. One that exceeds _WINDOW_BYTES_MAX is given up, and read again with a smaller step,
-    which then stays for some windows: where stores overlap, small and large windows take turns.
+- Each window ends where the one before it began, so the result does not depend on where the windows are cut.
+- A window has at most `step` rows of each store. The step starts small and grows, so that a scan which stops early
+  reads little more than it returns, and a long one, or one whose predicates leave few rows, seeks seldom.
+- A window is held in memory. One that exceeds _WINDOW_BYTES_MAX is given up, and read again with a smaller step, which
+  then stays for some windows: where stores overlap, small and large windows take turns.
 
 Does blocking I/O. May not touch: the log, or files except through rowsets.
 """
@@ -65,7 +65,7 @@ class DescendingScan:
             rowsets = [one for one in rowsets if upper is None or one.min_key < upper]
             cut = self._cut(rowsets, lower, upper, step)
             window = yield from self._read(plan._replace(rowsets=rowsets, lower=cut or None, upper=upper), step > 1)
-            if window is None:      # It was too large to hold in memory (D3).
+            if window is None:      # It was too large to hold in memory.
                 step, steady_count = max(1, step // _STEP_FACTOR), _STEADY_WINDOWS
                 continue
             if steady_count:
@@ -79,7 +79,7 @@ class DescendingScan:
             upper = cut
 
     def _cut(self, rowsets: list[DiskRowSet], lower: bytes, upper: bytes | None, step: int) -> bytes:
-        """Return the first key of the window that ends at `upper` (D2). The rowsets descend by their last keys."""
+        """Return the first key of the window that ends at `upper`. The rowsets descend by their last keys."""
         cut = max([lower, *(key_before(rows, upper, step) or b"" for rows in self._plan.memory)])
         for rowset in rowsets:
             if rowset.max_key < cut:
@@ -94,7 +94,7 @@ class DescendingScan:
         return cut
 
     def _read(self, plan: ScanPlan, may_give_up: bool) -> Generator[ColumnBlock, None, list[ColumnBlock] | None]:
-        """Return a window's blocks, or None if they are too large (D3). Yields only empty blocks."""
+        """Return a window's blocks, or None if they are too large. Yields only empty blocks."""
         window: list[ColumnBlock] = []
         size_bytes = 0
         if plan.holdings is not None:

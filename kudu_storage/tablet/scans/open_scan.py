@@ -1,6 +1,6 @@
 """A scan with a fixed view and snapshot. It can be read from the start repeatedly, and returns the same rows.
 
-H1  The view and snapshot are held until close(), and by each ScanReading until it ends, so their files are not deleted.
+The view and snapshot are held until close(), and by each ScanReading until it ends, so their files are not deleted.
 """
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import field, replace

@@ -1,7 +1,7 @@
 """Reads a range of keys in the process that has the rows: as a ShortRange if that can, and else by a TabletScan.
 
-G1  Every error comes from the TabletScan. A ShortRange opens all files of a rowset, and one that the read does not need
-    must not fail it.
+Every error comes from the TabletScan. A ShortRange opens all files of a rowset, and one that the read does not need
+must not fail it.
 
 Does blocking I/O, unless told not to wait.
 """
@@ -46,7 +46,7 @@ class _Reader:
             if self._key_places is None:
                 return keys.read(view, snapshot, self._reader, self._columns, waits=self._waits)
             blocks = keys.read_ordered(view, snapshot, self._reader, self._columns, self._key_places, waits=self._waits)
-        except (BlockingIOError, KuduStorageError):     # The TabletScan raises any error that matters (G1).
+        except (BlockingIOError, KuduStorageError):     # The TabletScan raises any error that matters.
             return None
         return blocks if self._without_keys is None else list(map(self._without_keys.apply, blocks))
 

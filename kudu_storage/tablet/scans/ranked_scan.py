@@ -1,15 +1,15 @@
 """Scans a tablet for the rows of some rankings (table/rankings.py), and leaves out most others.
 
-K1  A ranking in key order is an ordered scan with a limit, in either direction.
-K2  Any other reads store by store and drops each row that enough earlier ones precede. The last of those becomes a
-    predicate for the rest of the scan, so that stores need not return, or even read, what cannot precede it.
-K3  No predicate selects NaN, so a floating-point column that descends gets one only in rowsets that cannot hold NaN.
-K4  Many columns grow with time and with the key. So a descending ranking begins with the last rows of the newest store,
-    and an ascending one with the first rows of the oldest.
-K5  A rowset's extreme is the bound of its zone map, unless a delta may set the column. No row of it precedes that, so
-    it is not planned once enough rows do. Rowsets with the better extreme are read first.
-K6  `min` and `max` first look for one row that has the best extreme. If there is one, K5 keeps its rowset from being
-    read again. If not, as after a delete, nothing was returned.
+- A ranking in key order is an ordered scan with a limit, in either direction.
+- Any other reads store by store and drops each row that enough earlier ones precede. The last of those becomes a
+  predicate for the rest of the scan, so that stores need not return, or even read, what cannot precede it.
+- No predicate selects NaN, so a floating-point column that descends gets one only in rowsets that cannot hold NaN.
+- Many columns grow with time and with the key. So a descending ranking begins with the last rows of the newest store,
+  and an ascending one with the first rows of the oldest.
+- A rowset's extreme is the bound of its zone map, unless a delta may set the column. No row of it precedes that, so it
+  is not planned once enough rows do. Rowsets with the better extreme are read first.
+- `min` and `max` first look for one row that has the best extreme. If there is one, no row of its rowset precedes it,
+  so that is not read again. If not, as after a delete, nothing was returned.
 
 Does blocking I/O. May not touch: the log, or files except through rowsets.
 """
@@ -60,7 +60,7 @@ class RankedScan:
     def blocks(self) -> Iterator[ColumnBlock]:
         plan = self._plan
         for ranking in self._rankings:
-            # A ranking in key order is an ordered scan with a limit (K1).
+            # A ranking in key order is an ordered scan with a limit.
             match key_direction(plan.schema, plan.predicates, ranking):
                 case "ascending":
                     yield from plan.scan(ordered=True, limit=ranking.limit)
@@ -75,7 +75,7 @@ class RankedScan:
         first, plan, read = ranking.order[0], self._plan, self.schema
         column = plan.schema.columns[plan.schema.names.index(first.name)]
         is_nan_first = first.descending and column.type.name in _REAL_LAYOUTS
-        # No predicate selects NaN, so a rowset that may hold it is read without a bound (K3).
+        # No predicate selects NaN, so a rowset that may hold it is read without a bound.
         bounded_ids = {one.id for one in plan.rowsets
                        if not (is_nan_first and _may_hold_nan(one, column, plan.snapshot))}
         if bounded_ids or not is_nan_first:
@@ -90,11 +90,11 @@ class RankedScan:
             store, work = stores.pop(), 0
             is_bounded = store.rowsets[0].id in bounded_ids if store.rowsets else not is_nan_first
             bound = _bound(column, ranking, best) if is_bounded else ()
-            # Enough rows precede the best that this rowset can have (K5).
+            # Enough rows precede the best that this rowset can have.
             if store.rowsets and _rules_out(bound, column, extremes.get(store.rowsets[0])):
                 continue
             is_filling = is_bounded and best.last_cells() is None
-            is_from_end = is_filling and first.descending       # Many columns grow with the key (K4).
+            is_from_end = is_filling and first.descending       # Many columns grow with the key.
             bounded = store._replace(predicates=(*plan.predicates, *bound))
             for block in (DescendingScan(bounded) if is_from_end
                           else bounded.scan(ordered=True, batch_rows=_REPLAN_ROWS if is_filling else None)):
@@ -116,7 +116,7 @@ class RankedScan:
 
 
 def _extremes(plan: ScanPlan, column: ColumnSchema, descending: bool) -> dict[DiskRowSet, bytes]:
-    """Return the extremes of those rowsets that have one (K5), the best first."""
+    """Return the extremes of those rowsets that have one, the best first."""
     cells = {}
     for rowset in plan.rowsets if column.type.name != "BOOL" else ():       # the bounds of BOOL need not be values
         if (file := rowset.column(column.id)) is not None and not _may_be_set(rowset, column, plan.snapshot):
@@ -128,7 +128,7 @@ def _extremes(plan: ScanPlan, column: ColumnSchema, descending: bool) -> dict[Di
 
 def _with_extreme(plan: ScanPlan, column: ColumnSchema, rowset: DiskRowSet, extreme: bytes,
                   best: BestRows) -> Iterator[ColumnBlock]:
-    """Yield one row that has the rowset's extreme, if any is left, which spares reading the others (K6)."""
+    """Yield one row that has the rowset's extreme, if any is left, which spares reading the others."""
     store = plan._replace(rowsets=[rowset], memory=(),
                           predicates=(*plan.predicates, Predicate(column.name, "eq", (extreme,))))
     for block in store.scan(limit=1, batch_rows=None if plan.predicates else ZONE_ROWS):
@@ -138,7 +138,7 @@ def _with_extreme(plan: ScanPlan, column: ColumnSchema, rowset: DiskRowSet, extr
 
 
 def _stores(plan: ScanPlan, by_extreme: Sequence[DiskRowSet], descending: bool) -> list[ScanPlan]:
-    """Return a plan for each store, with the one to read first at the end (K4, K5)."""
+    """Return a plan for each store, with the one to read first at the end."""
     known, ranked = set(by_extreme), reversed(by_extreme)
     by_age = sorted(plan.rowsets, key=lambda one: one.id, reverse=not descending)
     flushed = [plan._replace(rowsets=[next(ranked) if one in known else one], memory=()) for one in by_age]
@@ -182,7 +182,7 @@ def _last_key(schema: Schema, block: ColumnBlock) -> bytes:
 
 
 def _bound(column: ColumnSchema, ranking: Ranking, best: BestRows) -> tuple[Predicate, ...]:
-    """Return a predicate on the first sort column that holds for each row that may yet be among the first (K2)."""
+    """Return a predicate on the first sort column that holds for each row that may yet be among the first."""
     if (cells := best.last_cells()) is None:
         return ()
     cell, may_tie = cells[0], len(ranking.order) > 1

@@ -1,10 +1,10 @@
 """Scans several stores on background threads, through bounded queues, either in any order or in source order.
 
-A1  A thread reads and decodes without the GIL, and takes it for a few microseconds between batches.
-A2  A queue holds a fixed number of groups of blocks, each bounded in size except for its last block. A producer waits
-    for the consumer. Blocks are grouped because a thread switch costs more than decoding a small block.
-A3  The first error reaches the consumer and ends the scan. When the consumer stops for any reason, the threads end at
-    their next block and are joined.
+- A thread reads and decodes without the GIL, and takes it for a few microseconds between batches.
+- A queue holds a fixed number of groups of blocks, each bounded in size except for its last block. A producer waits for
+  the consumer. Blocks are grouped because a thread switch costs more than decoding a small block.
+- The first error reaches the consumer and ends the scan. When the consumer stops for any reason, the threads end at
+  their next block and are joined.
 
 May not touch: stores, files. It is given iterators.
 """

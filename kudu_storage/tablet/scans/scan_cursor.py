@@ -1,8 +1,8 @@
 """One pass over a scan's rows, which tracks its position.
 
-B1  Each block is returned once, in order, or else the pass is marked broken and says so. No rows are silently skipped
-    after an error or a signal handler's exception.
-B2  `last_row` is the last row that the caller received. Rows that were only peeked at do not count.
+- Each block is returned once, in order, or else the pass is marked broken and says so. No rows are silently skipped
+  after an error or a signal handler's exception.
+- `last_row` is the last row that the caller received. Rows that were only peeked at do not count.
 
 Not thread-safe.
 """

@@ -2,13 +2,13 @@
 
     t.scanner().add_predicate(t["id"] >= 10).set_projected_column_names(["id", "v"]).open().read_all_tuples()
 
-S1  After set_fault_tolerant() or ordered(), rows come in primary key order, ascending unless ordered() says otherwise.
-    Without them they come store by store, each in key order, or in any order with several threads.
-S2  A method that reads all rows can be called again, and returns the same rows. has_more_rows(), next_batch(), blocks()
-    and xbatches() share one position, and a method that reads all rows returns what they left. If they left nothing, it
-    raises until open() is called again, so that consumed rows are never mistaken for an empty result.
-S3  A loop that calls close() once it has enough rows ends as if those were the last. Any other read of a closed scanner
-    raises.
+- After set_fault_tolerant() or ordered(), rows come in primary key order, ascending unless ordered() says otherwise.
+  Without them they come store by store, each in key order, or in any order with several threads.
+- A method that reads all rows can be called again, and returns the same rows. has_more_rows(), next_batch(), blocks()
+  and xbatches() share one position, and a method that reads all rows returns what they left. If they left nothing, it
+  raises until open() is called again, so that consumed rows are never mistaken for an empty result.
+- A loop that calls close() once it has enough rows ends as if those were the last. Any other read of a closed scanner
+  raises.
 
 A scanner is not thread-safe, but any number of scanners may run at once.
 """
@@ -169,7 +169,7 @@ class ScanBuilder:
 
     def set_threads(self, threads: int) -> Self:
         """Set the number of background threads that read and decode. With 1, the caller does it. Ordered scans stay
-        ordered (S1).
+        ordered.
         """
         self._require_not_open()
         self._wanted.threads = bounded(threads, "the number of threads", 1, THREADS_MAX)
@@ -208,13 +208,13 @@ class ScanBuilder:
         return self
 
     def set_fault_tolerant(self, ordered: bool = True) -> Self:
-        """Return the rows in primary key order (S1)."""
+        """Return the rows in primary key order."""
         self._require_not_open()
         self._wanted.ordered = bool(ordered)
         return self
 
     def ordered(self, *, descending: bool = False) -> Self:
-        """Return the rows in primary key order (S1). A descending scan uses one thread, and cannot be a diff scan."""
+        """Return the rows in primary key order. A descending scan uses one thread, and cannot be a diff scan."""
         self.set_fault_tolerant()
         self._wanted.is_descending = bool(descending)
         return self
@@ -427,7 +427,7 @@ class Scanner(ScanBuilder, ScanReads):
     def __exit__(self, *_: object) -> None:
         self._release()
 
-    # -- readings (S2) -------------------------------------------------------------------------------------------------
+    # -- readings ------------------------------------------------------------------------------------------------------
     def _batches(self) -> ScanReading:
         """Return the ScanReading that successive next_batch() calls share, starting it if necessary."""
         scan = self._opened()

@@ -1,11 +1,11 @@
 """A scan that a tablet server runs for a client: one batch per Scan RPC, with its resource metrics.
 
-V1  Neither creating one nor at_once() waits for a disk or takes a lock. next() does blocking I/O.
-V2  It holds the stores of one view until its last batch, regardless of concurrent flushes, compactions or alters.
-V3  A scan of a list of keys is served by point reads, and so is a short range whose blocks are cached. That caches what
-    at_once() needs, so later scans of neighbouring keys need no thread.
-V4  A scan that point reads serve in one batch is never planned: it gets no cursors and no encoder of its own.
-V5  A planned scan fills only a part of the block cache (cache_budget.py).
+- Neither creating one nor at_once() waits for a disk or takes a lock. next() does blocking I/O.
+- It holds the stores of one view until its last batch, regardless of concurrent flushes, compactions or alters.
+- A scan of a list of keys is served by point reads, and so is a short range whose blocks are cached. That caches what
+  at_once() needs, so later scans of neighbouring keys need no thread.
+- A scan that point reads serve in one batch is never planned: it gets no cursors and no encoder of its own.
+- A planned scan fills only a part of the block cache (cache_budget.py).
 
 Not thread-safe. May not touch: sockets, the log.
 """
@@ -145,7 +145,7 @@ def _reader(layout: RowLayout, projection: ScanColumns, waits: bool) -> BlockRea
 
 
 class ShortReader:
-    """Reads and encodes a few rows of one projection, without a plan (V4). It belongs to one thread."""
+    """Reads and encodes a few rows of one projection, without a plan. It belongs to one thread."""
 
     def __init__(self, reader: BlockReader, projection: ScanColumns, form: Form, waits: bool) -> None:
         self._reader, self._waits, self._key_places, places = reader, waits, projection.key_places, projection.places
@@ -247,7 +247,7 @@ def _key_of(projection: ScanColumns, block: ColumnBlock, row: int) -> bytes:
 
 
 class _KeyScan:
-    """Stands in for a TabletScan when a scan has a list of keys (V3)."""
+    """Stands in for a TabletScan when a scan has a list of keys."""
 
     def __init__(self, reader: BlockReader, point: ScanPoint, keys: list[bytes]) -> None:
         self.schema, self._reader, self._point, self._keys = reader.schema, reader, point, keys
@@ -287,10 +287,10 @@ class ServedScan:
 
     def __init__(self, point: ScanPoint, projection: ScanColumns, selection: RowFilter, form: Form, *,
                  cache_blocks: bool = True) -> None:
-        self._point: ScanPoint | None = point       # None after the last batch (V2)
+        self._point: ScanPoint | None = point       # None after the last batch
         self._projection, self._selection, self._form = projection, selection, form
         self._cache_blocks = cache_blocks
-        self._responses: RowwiseResponses | ColumnarResponses | Checksums | None = None  # until it is planned (V4)
+        self._responses: RowwiseResponses | ColumnarResponses | Checksums | None = None  # until it is planned
         self._holdings: Holdings = {}
 
     def held_bytes(self) -> int:

@@ -1,11 +1,11 @@
 """Reads a few consecutive rows from MemRowSets and unpacked blocks, without the cursors and the plan of a TabletScan.
 
-Q1  The rows and their order are those of a TabletScan.
-Q2  It gives up with BlockingIOError where that scan does better, and then has cost little. It reads a column's block
-    from a file only within its thread's allowance (set_thread_allowance()), so a range that is read only once leaves
-    few unpacked blocks in the cache.
-Q3  An ordered read takes the first rows of each store, and merges them. Once a rowset has given enough rows, no other
-    store is read beyond the last of them, so a page usually touches only one or two of a tablet's rowsets.
+- The rows and their order are those of a TabletScan.
+- It gives up with BlockingIOError where that scan does better, and then has cost little. It reads a column's block from
+  a file only within its thread's allowance (set_thread_allowance()), so a range that is read only once leaves few
+  unpacked blocks in the cache.
+- An ordered read takes the first rows of each store, and merges them. Once a rowset has given enough rows, no other
+  store is read beyond the last of them, so a page usually touches only one or two of a tablet's rowsets.
 """
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -46,7 +46,7 @@ class ShortRange:
              waits: bool) -> list[ColumnBlock]:
         """Return the rows. `columns` are the reader's. With `waits`, files are opened and cached blocks are unpacked.
 
-        Raises BlockingIOError (Q2), and the errors of reading.
+        Raises BlockingIOError, and the errors of reading.
         """
         left = self.limit if self.limit is not None and self.limit <= ROWS_MAX else ROWS_MAX + 1
         is_limited = left <= ROWS_MAX       # else one row more shows that the range is too long
@@ -72,7 +72,7 @@ class ShortRange:
 
     def read_ordered(self, view: View, snapshot: Snapshot, reader: BlockReader, columns: RowLayout,
                      key_places: Sequence[int], *, waits: bool) -> list[ColumnBlock]:
-        """Like read(), but in key order (Q3). `key_places` are the positions of the key columns in `columns`."""
+        """Like read(), but in key order. `key_places` are the positions of the key columns in `columns`."""
         most = self.limit if self.limit is not None and self.limit <= ROWS_MAX else ROWS_MAX + 1
         if not most:
             return []
@@ -124,7 +124,7 @@ def _row_range(rowset: DiskRowSet, layout: RowLayout, lower: bytes | None, upper
 
 def _first_in_memory(rows: MemRowSet, columns: RowLayout, snapshot: Snapshot, lower: bytes | None, upper: bytes | None,
                      limit: int) -> ColumnBlock | None:
-    """Return the first `limit` rows of a range, or None if it has none. Raises BlockingIOError (Q2)."""
+    """Return the first `limit` rows of a range, or None if it has none. Raises BlockingIOError."""
     scan = RowScan([rows], columns, [snapshot], limit, lower=lower, upper=upper, skips_max=_SKIPS_MAX)
     block = next(scan, None)
     if block is not None and len(block) < limit and next(scan, None) is not None:       # It has ended for its size.

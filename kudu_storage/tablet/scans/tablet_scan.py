@@ -1,12 +1,12 @@
 """Scans all stores of a tablet (MemRowSets and flushed rowsets), in sequence or merged by primary key.
 
-N1  A key may be in several stores, but is live in at most one. So predicates are evaluated within each store. The
-    exception is an ordered diff scan, where a live row of one store may supersede a deleted row of another; there they
-    are evaluated after the merge.
-N2  The result equals a filtered full scan, whatever was pruned or skipped.
-N3  With threads, an unordered scan returns stores, and row ranges of a rowset, in any order. An ordered scan returns
-    the same rows with any number of threads.
-N4  A diff scan reads only the rowsets, and the rows in them, that have a delta between its two snapshots.
+- A key may be in several stores, but is live in at most one. So predicates are evaluated within each store. The
+  exception is an ordered diff scan, where a live row of one store may supersede a deleted row of another; there they
+  are evaluated after the merge.
+- The result equals a filtered full scan, whatever was pruned or skipped.
+- With threads, an unordered scan returns stores, and row ranges of a rowset, in any order. An ordered scan returns the
+  same rows with any number of threads.
+- A diff scan reads only the rowsets, and the rows in them, that have a delta between its two snapshots.
 
 Does blocking I/O. May not touch: the log, or files except through rowsets.
 """
@@ -153,7 +153,7 @@ class StoreScan:
 
 
 def open_rowset_files(rowset: DiskRowSet, columns: Schema) -> None:
-    """Open every file that reading these columns may need (disk_rowset.F1, disk_rowset.F2)."""
+    """Open every file that reading these columns may need (disk_rowset.py)."""
     rowset.bloom()
     for column in columns:
         rowset.column(column.id)
@@ -304,7 +304,7 @@ class TabletScan:
         snapshot: The MVCC snapshot to read.
         columns: The names of the columns to return, in order, or None for all.
         predicates: The predicates that rows must all satisfy.
-        ordered: Whether rows come in primary key order (N3).
+        ordered: Whether rows come in primary key order.
         threads: The number of background threads that read and decode. With 1, the caller does it.
         limit: The most rows to return.
         batch_rows: The most rows in a batch. By default it is chosen here.
@@ -313,7 +313,7 @@ class TabletScan:
         deleted_column: For a diff scan, the name of a BOOL column that marks deleted rows, which are then included.
         pulses: Yield empty blocks, of any columns, while no row matches, so that the caller can keep a time budget.
         holdings: For a scan with one thread whose memory is measured. Its batches are also limited in bytes.
-        prunes: Whether zone maps and skip scans are used. The rows are the same either way (N2).
+        prunes: Whether zone maps and skip scans are used. The rows are the same either way.
 
     Attributes:
         schema: The schema of the returned rows.
@@ -347,7 +347,7 @@ class TabletScan:
         read, kept = shape.read.schema, shape.kept
         tests = _tests(read, keys.rest)
         self._late: BlockFilter | None = None
-        # A live row may supersede another store's deleted one, so predicates follow the merge (N1).
+        # A live row may supersede another store's deleted one, so predicates follow the merge.
         if self._merged and since is not None and tests is not None:
             self._late = BlockFilter(read if deleted_column is None else with_deleted_column(read, deleted_column),
                                      self.schema, tests,

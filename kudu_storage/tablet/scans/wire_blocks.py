@@ -5,8 +5,8 @@
     batch.describe(response.data)                              # or response.columnar_data
     sidecars, response.has_more_results = batch.sidecars, batches.has_more()
 
-A1  A response ends between two rows, and the next one continues there. wire_rows and wire_columns define its contents.
-A2  Rows are copied from block buffers into sidecars at most once, natively, without the GIL.
+- A response ends between two rows, and the next one continues there. wire_rows and wire_columns define its contents.
+- Rows are copied from block buffers into sidecars at most once, natively, without the GIL.
 
 Not thread-safe. Messages are filled only through their attributes. May not touch: sockets, or files except through the
 scan.

@@ -1,4 +1,4 @@
-"""The memory that the tablets of a process use, and their budget (scheduler.S6)."""
+"""The memory that the tablets of a process use, and their budget."""
 from collections.abc import Callable
 from typing import Final
 

@@ -19,7 +19,7 @@ class RunningAction:
     action: Action
     started: float
     thread: int
-    can_pause: bool = False         # A merge that could have waited pauses for scans (scheduler.S12).
+    can_pause: bool = False         # A merge that could have waited pauses for scans.
     plan: Plan | None = None
 
 
@@ -64,7 +64,7 @@ class RegisteredTablet:
     memory_bytes: int = 0
     log_bytes: int = 0
     writer_bytes: int = 0           # that its flush needs
-    due: float = 0.0                # when it is to be asked again (scheduler.S9)
+    due: float = 0.0                # when it is to be asked again
     has_reported: bool = False      # its weight, since it was last asked
 
     def flush_failure(self, now: float) -> Failure | None:

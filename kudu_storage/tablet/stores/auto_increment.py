@@ -1,7 +1,7 @@
 """The counter of an auto-incrementing column: where it is stored, and how bootstrap finds it again.
 
- N1  The counter is at least every id that a row of the tablet ever had, so no id is used twice.
- N2  Each superblock that records a flush or compaction carries the counter. The log has the ids given out since.
+- The counter is at least every id that a row of the tablet ever had, so no id is used twice.
+- Each superblock that records a flush or compaction carries the counter. The log has the ids given out since.
 
 Kudu has no field for the counter and drops ours when it rewrites a superblock. Bootstrap therefore also reads the
 column itself, including the deleted rows that are still stored.

@@ -1,10 +1,10 @@
 """Reads a rowset's delta files only as far as a batch of rows needs, so memory is bounded by the batch, not the file.
 
-D1  The runs returned for rows [first, end) hold all deltas of those rows, in file order.
-D2  A file is skipped only if its footer's statistics show that none of its deltas can affect the snapshot. Decoded
-    deltas are validated against those statistics.
-D3  A read holds few blocks of a file, however long a row's history is. A batch ends before it needs more, and a read of
-    one row leaves out the blocks whose changes later ones overwrite.
+- The runs returned for rows [first, end) hold all deltas of those rows, in file order.
+- A file is skipped only if its footer's statistics show that none of its deltas can affect the snapshot. Decoded deltas
+  are validated against those statistics.
+- A read holds few blocks of a file, however long a row's history is. A batch ends before it needs more, and a read of
+  one row leaves out the blocks whose changes later ones overwrite.
 
 Threads share a DeltaFile; each scan has its own DeltaWindow. May not touch: blocks, superblocks.
 """
@@ -76,7 +76,7 @@ class DeltaFile:
         return self.stats is None or self.stats.reinsert_count > 0 or column_id in self.stats.update_counts
 
     def runs_between(self, since: Snapshot, snapshot: Snapshot, first: int, end: int) -> Iterator[DeltaRun]:
-        """Yield the decoded blocks of rows [first, end), unless no delta is between the two snapshots (D2)."""
+        """Yield the decoded blocks of rows [first, end), unless no delta is between the two snapshots."""
         if is_between(self.stats, since, snapshot):
             cursor = ColumnCursor(self.reader)
             for leaf in self.leaves_of(first, end):
@@ -89,14 +89,14 @@ class DeltaFile:
         return range(begin, max(bisect_left(rows, end), begin))
 
     def batch_end(self, first: int, end: int) -> int:
-        """Return where a batch of rows [first, end) must end to need few blocks (D3). It has at least one row."""
+        """Return where a batch of rows [first, end) must end to need few blocks. It has at least one row."""
         leaves = self.leaves_of(first, end)
         if len(leaves) <= DELTA_BLOCKS_HELD_MAX:
             return end
         return max(first + 1, self.leaf_rows()[leaves[DELTA_BLOCKS_HELD_MAX]])
 
     def needed_leaves(self, first: int, end: int, before: int, since: int | None = None) -> Sequence[int]:
-        """Return the blocks that determine rows [first, end) at the snapshot of all timestamps below `before` (D3).
+        """Return the blocks that determine rows [first, end) at the snapshot of all timestamps below `before`.
 
         For a diff scan, they also hold the first and the last delta from `since` on. Raises as decode().
         """
@@ -163,11 +163,11 @@ class DeltaWindow:
         self._runs: dict[int, DeltaRun] = {}
 
     def runs(self, first: int, end: int) -> list[DeltaRun]:
-        """Return the decoded blocks that hold all deltas of rows [first, end) (D1). Raises CorruptionError."""
+        """Return the decoded blocks that hold all deltas of rows [first, end). Raises CorruptionError."""
         return self._decoded(self.file.leaves_of(first, end))
 
     def needed_runs(self, first: int, end: int, snapshot: Snapshot, since: Snapshot | None = None) -> list[DeltaRun]:
-        """Like runs(), without those that a read at the snapshot does not need (D3)."""
+        """Like runs(), without those that a read at the snapshot does not need."""
         return self._decoded(self.file.needed_leaves(first, end, snapshot.all_before,
                                                      None if since is None else since.all_before))
 
@@ -178,7 +178,7 @@ class DeltaWindow:
 
 
 def batch_end(windows: Sequence[DeltaWindow], first: int, end: int) -> int:
-    """Return where a batch of rows [first, end) must end to need few blocks of each file (D3)."""
+    """Return where a batch of rows [first, end) must end to need few blocks of each file."""
     for window in windows:
         end = window.file.batch_end(first, end)
     return end

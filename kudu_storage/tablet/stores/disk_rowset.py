@@ -1,8 +1,8 @@
 """A flushed rowset (Kudu's DiskRowSet): opened from a superblock's entry, scanned at a snapshot, and probed for keys.
 
-F1  Files are immutable, and stay readable for this object's lifetime, even after their blocks are deleted.
-F2  A file is opened on first use and then kept open, so a column that is never read costs nothing.
-F3  What is read must agree with the rowset's other files: the row count, the column's type and the key bounds.
+- Files are immutable, and stay readable for this object's lifetime, even after their blocks are deleted.
+- A file is opened on first use and then kept open, so a column that is never read costs nothing.
+- What is read must agree with the rowset's other files: the row count, the column's type and the key bounds.
 
 Thread-safe, but each scan and finder belongs to one thread. Calls block on the disk. May not touch: the log.
 """

@@ -5,14 +5,15 @@ are dropped entirely. It guarantees snapshots back to its clock's time minus tha
 --tablet_history_max_age_sec (by default 15 minutes up to Kudu 1.9, and a week since). No file records it, unless the
 table has a setting of its own.
 
-H1  If the age is known, nothing younger was dropped, counting back from the last time that history GC could have run.
-H2  If it is unknown, only the files give evidence. A server removes the UNDO files that lie entirely below its mark, in
-    all rowsets, so the oldest remaining file bounds the mark. That holds only while every rowset ever flushed still
-    exists. Missing rowsets were merged or fully deleted, and may have had rows that left no trace; then only the newest
-    state is certain. The same is true if a rowset has no UNDO left.
-H3  If the age is unknown, nothing is dropped, because a reader may have been promised that history.
-H4  H1 assumes that the age was never lower. So this package records its mark in each superblock, and no later age or
-    clock leads to a lower one. Kudu records nothing, and serves wrong snapshots once the age is raised.
+- If the age is known, nothing younger was dropped, counting back from the last time that history GC could have run.
+- If it is unknown, only the files give evidence. A server removes the UNDO files that lie entirely below its mark, in
+  all rowsets, so the oldest remaining file bounds the mark. That holds only while every rowset ever flushed still
+  exists. Missing rowsets were merged or fully deleted, and may have had rows that left no trace; then only the newest
+  state is certain. The same is true if a rowset has no UNDO left.
+- If the age is unknown, nothing is dropped, because a reader may have been promised that history.
+- A mark that follows from the age assumes that this was never lower. So this package records its mark in each
+  superblock, and no later age or clock leads to a lower one. Kudu records nothing, and serves wrong snapshots once the
+  age is raised.
 """
 import math
 from collections.abc import Iterable
@@ -57,7 +58,7 @@ class HistoryAge:
 
     @property
     def to_drop_by(self) -> int:
-        """The age that history GC uses: forever if it is unknown (H3)."""
+        """The age that history GC uses: forever if it is unknown."""
         return FOR_EVER if self.seconds is None else self.seconds
 
 
@@ -70,7 +71,7 @@ class KeptHistory:
     is_recorded: bool = False       # the mark is the superblock's
 
     def at_least(self, recorded_mark: int) -> KeptHistory:
-        """Return the history with a superblock's mark, if that is higher (H4)."""
+        """Return the history with a superblock's mark, if that is higher."""
         return replace(self, mark=recorded_mark, is_recorded=True) if recorded_mark > self.mark else self
 
     @property
@@ -127,14 +128,13 @@ def checked_history_seconds(seconds: int | str) -> int:
 
 
 def mark_by_age(seconds: int, until_micros: int) -> int:
-    """Return the mark for a known age (H1). `until_micros` is the last wall-clock time at which history GC could have
-    run.
+    """Return the mark for a known age. `until_micros` is the last wall-clock time at which history GC could have run.
     """
     return 0 if seconds < 0 else max(0, from_micros(until_micros - seconds * 1_000_000))
 
 
 def mark_by_files(rowsets: Iterable[RowSetVersions], newest: int, *, highest_rowset_id: int = -1) -> int:
-    """Return the mark that the files of a flushed tablet imply (H2).
+    """Return the mark that the files of a flushed tablet imply.
 
     Args:
         newest: The timestamp of the newest known operation.

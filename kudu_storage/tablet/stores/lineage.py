@@ -3,11 +3,11 @@
 A tablet loses committed operations when its files are replaced by an older copy, or when an unsafe configuration change
 makes a lagging replica the leader. Either begins a new term, which uses the lost indexes again with later timestamps.
 
- L1  No operation up to an AppliedPoint's index is later than its timestamp. So a term that starts at or below that
-     index, but at a later time, proves that the point belongs to another history. A start that is missing here can hide
-     a loss, but never suggests one.
- L2  Term starts are read from the log when they are needed, so applying operations costs nothing more. Each superblock
-     stores them, so they outlast log GC and travel with a tablet copy.
+- No operation up to an AppliedPoint's index is later than its timestamp. So a term that starts at or below that index,
+  but at a later time, proves that the point belongs to another history. A start that is missing here can hide a loss,
+  but never suggests one.
+- Term starts are read from the log when they are needed, so applying operations costs nothing more. Each superblock
+  stores them, so they outlast log GC and travel with a tablet copy.
 
 Thread-safe without a lock: two threads may read the same starts. May not touch: the log, except through OperationLog.
 """
@@ -75,7 +75,7 @@ class Lineage:
             self._known = starts, index
 
     def contradicts(self, point: AppliedPoint) -> bool:
-        """Return whether the operations up to the point are other ones here (L1). Call read_up_to() first."""
+        """Return whether the operations up to the point are other ones here. Call read_up_to() first."""
         return self.term_start_time(point.op_index) > point.timestamp
 
     def term_start_time(self, index: int) -> int:

@@ -1,17 +1,17 @@
 """A tablet's changing superblock (Kudu's TabletMetadata): its rowsets and their files, ids, and orphaned blocks.
 
-internals/tablet.C1 to internals/tablet.C8 hold here, and also:
-T1  `message` equals the last durable superblock. Only this object changes it.
-T2  Ids are never reused. New MemRowSet, rowset, delta store and column ids exceed all those in the superblock, and all
-    those noted from the retained log and the rowsets' deltas. The next column and rowset ids are also stored,
-    because the log may be replayed on a backup that still has a dropped column or a deleted rowset.
-T3  Blocks that a superblock no longer references are listed in its `orphaned_blocks` before they are deleted, and
-    removed from the list afterwards.
-T4  If it is unknown which superblock a power loss would leave, nothing more is deleted or replaced. `failed` gives the
-    reason until the tablet is reopened.
-T5  Each commit also stores the history mark and the term starts, so no superblock drops history without saying so.
-T6  Each commit also stores its generation and the first operation that it needs from the log, and then tells the log
-    that generation. So replay can tell when an older superblock was put beside the log (replay/superblock_age.py).
+The rules under "Superblock and crash safety" in docs/internals/tablet.md hold here, and also:
+- `message` equals the last durable superblock. Only this object changes it.
+- Ids are never reused. New MemRowSet, rowset, delta store and column ids exceed all those in the superblock, and all
+  those noted from the retained log and the rowsets' deltas. The next column and rowset ids are also stored, because the
+  log may be replayed on a backup that still has a dropped column or a deleted rowset.
+- Blocks that a superblock no longer references are listed in its `orphaned_blocks` before they are deleted, and removed
+  from the list afterwards.
+- If it is unknown which superblock a power loss would leave, nothing more is deleted or replaced. `failed` gives the
+  reason until the tablet is reopened.
+- Each commit also stores the history mark and the term starts, so no superblock drops history without saying so.
+- Each commit also stores its generation and the first operation that it needs from the log, and then tells the log that
+  generation. So replay can tell when an older superblock was put beside the log (replay/superblock_age.py).
 
 Thread-safe, and stays consistent whatever a signal handler raises. Once it is open, only commit() and delete_orphans()
 block on disk, one at a time; ids and `message` never wait for them. May not touch: the log, except through `sync_log`.
@@ -232,7 +232,7 @@ def _set_deltas(deltas: Any, block_ids: Iterable[int]) -> None:
 
 # -- the superblock ----------------------------------------------------------------------------------------------------
 class LogLink(Protocol):
-    """What a superblock and its log record about each other (T6)."""
+    """What a superblock and its log record about each other."""
 
     def needed_from(self, superblock: pb.TabletSuperBlockPB) -> int:
         """Return an index below which the stores of this new superblock lack no change. It takes no lock."""
@@ -247,7 +247,7 @@ class TabletMetadata:
     def __init__(self, path: str | os.PathLike[str], message: pb.TabletSuperBlockPB, blocks: BlockManager, *,
                  disk: Disk | None = None) -> None:
         self.path = os.fspath(path)
-        # Returns the history mark and the term starts to store (T5). Bootstrap sets it, once the rows exist.
+        # Returns the history mark and the term starts to store. Bootstrap sets it, once the rows exist.
         self.history_source: Callable[[], tuple[int, Sequence[TermStart]]] | None = None
         self.log_link: LogLink | None = None        # set by bootstrap too
         self._blocks = blocks
@@ -267,7 +267,7 @@ class TabletMetadata:
             blocks.notify_block_id(block_id)
         if message.rowsets or message.last_durable_mrs_id > NOTHING_DURABLE or message.schema_version:
             # A kill or a failed sync may have come right after its rename. A power loss would then bring back the
-            # previous one, without the blocks and segments that are deleted on the strength of this one (T1).
+            # previous one, without the blocks and segments that are deleted on the strength of this one.
             self._disk.sync_dir(os.path.dirname(self.path))
 
     @classmethod
@@ -285,7 +285,7 @@ class TabletMetadata:
 
     @property
     def message(self) -> pb.TabletSuperBlockPB:
-        """The TabletSuperBlockPB that is on disk (T1). It must not be modified."""
+        """The TabletSuperBlockPB that is on disk. It must not be modified."""
         return self._message
 
     @property
@@ -295,7 +295,7 @@ class TabletMetadata:
 
     @property
     def failed(self) -> KuduStorageError | None:
-        """The error after which the superblock is no longer replaced (T4), or None."""
+        """The error after which the superblock is no longer replaced, or None."""
         return self._failure
 
     def rowset(self, rowset_id: int) -> pb.RowSetDataPB:
@@ -323,7 +323,7 @@ class TabletMetadata:
 
     @property
     def next_column_id(self) -> int:
-        """An id above all known past and present column ids. note_column_ids() reserves it (T2)."""
+        """An id above all known past and present column ids. note_column_ids() reserves it."""
         return self._next_column_id
 
     @property
@@ -340,19 +340,19 @@ class TabletMetadata:
         return as_text(self.message.table_name)
 
     def take_mem_rowset_id(self) -> int:
-        """An id for a new MemRowSet (T2)."""
+        """An id for a new MemRowSet."""
         with self._lock:
             self._next_mrs_id += 1
             return self._next_mrs_id - 1
 
     def take_rowset_id(self) -> int:
-        """An id for a new rowset (T2)."""
+        """An id for a new rowset."""
         with self._lock:
             self._next_rowset_id += 1
             return self._next_rowset_id - 1
 
     def take_delta_store_id(self, rowset_id: int) -> int:
-        """An id for a new DeltaMemStore of that rowset, which need not be recorded yet (T2)."""
+        """An id for a new DeltaMemStore of that rowset, which need not be recorded yet."""
         with self._lock:
             dms_id = self._next_dms_ids.get(rowset_id, 0)
             self._next_dms_ids[rowset_id] = dms_id + 1
@@ -365,11 +365,10 @@ class TabletMetadata:
         superblock.
 
         Args:
-            sync_log: Returns once every COMMIT into a store that `change` records as flushed is durable
-                (internals/tablet.C2).
+            sync_log: Returns once every COMMIT into a store that `change` records as flushed is durable.
 
         Raises the error of any step. The superblock is then unchanged and the new blocks are deleted, or, if that
-        cannot be known, `failed` is set (T4).
+        cannot be known, `failed` is set.
         """
         history = None if self.history_source is None else self.history_source()    # it may read the log, so unlocked
         with uninterrupted, self._replacing:
@@ -398,7 +397,7 @@ class TabletMetadata:
             return changed
 
     def delete_orphans(self, *, only: Collection[int] | None = None) -> tuple[int, ...]:
-        """Delete the blocks that the durable superblock no longer references. The next superblock omits them (T3).
+        """Delete the blocks that the durable superblock no longer references. The next superblock omits them.
 
         Args:
             only: If given, all other blocks are left for a later call.
@@ -416,7 +415,8 @@ class TabletMetadata:
             for block in self._message.orphaned_blocks:
                 if block.id in keep:
                     changed.orphaned_blocks.add(id=block.id)
-            self._message = changed         # T1 but for the list, which is always safe to shorten
+            # It differs from the durable one only in the list, which is always safe to shorten.
+            self._message = changed
             return deleted
 
     def _check(self) -> None:
@@ -448,7 +448,7 @@ class TabletMetadata:
             return old_inode is None or self._inode() != old_inode
 
     def check(self) -> None:
-        """Verify T2 and the orphan list from scratch. Raises InternalError."""
+        """Verify from scratch that new ids exceed all known ones, and the orphan list. Raises InternalError."""
         with self._lock:
             live = [reference.block_id for reference in live_references(self._message)]
             if len(set(live)) != len(live) or set(live) & {block.id for block in self._message.orphaned_blocks}:

@@ -2,9 +2,9 @@
 
 `tablet` and `wal` do not import each other; `Tablet` connects them.
 
-K1  Tokens are acknowledged in append order. If one fails for lack of space, all later ones fail too, and their indexes
-    are reused.
-K2  replicate() never waits for the disk. commit() may, for space in the queue.
+- Tokens are acknowledged in append order. If one fails for lack of space, all later ones fail too, and their indexes
+  are reused.
+- replicate() never waits for the disk. commit() may, for space in the queue.
 """
 from collections.abc import Generator, Sequence
 from typing import Any, Protocol
@@ -29,7 +29,7 @@ class LogToken(Protocol):
 
 
 class ReadClock(Protocol):
-    """Supplies hybrid times for reading a tablet. Later operations always get later timestamps (sole_leader.T4)."""
+    """Supplies hybrid times for reading a tablet. Later operations always get later timestamps (sole_leader.py)."""
 
     def now(self) -> int:
         """Return a time after all operations so far and before all later ones. Raises DiskError."""
@@ -70,7 +70,7 @@ class LogSink(Protocol):
         """Queue a CommitMsg, which no caller waits for. Call it inside an `uninterrupted` block."""
 
     def sync(self) -> None:
-        """Wait until all queued COMMITs survive a power loss, whatever the log's durability mode (internals/tablet.C2).
+        """Wait until all queued COMMITs survive a power loss, whatever the log's durability mode.
 
         Raises NoSpace, LogPoisoned, LogClosed or DiskError if some may not.
         """

@@ -1,9 +1,9 @@
 """Leads a scan of one rowset past the rows that its predicates cannot match, as zone maps and deltas show.
 
-G1  Rows are passed over only after their deltas were examined (candidates.C2).
-G2  Deltas are examined a window of rows ahead of the scan, so a scan that ends early does not read them all. Only those
-    are read that could bring an excluded zone back.
-G3  The scan gets the blocks of deltas that were decoded for the window, as many as delta_files.D3 lets a read hold.
+- Rows are passed over only after their deltas were examined.
+- Deltas are examined a window of rows ahead of the scan, so a scan that ends early does not read them all. Only those
+  are read that could bring an excluded zone back.
+- The scan gets the blocks of deltas that were decoded for the window, as many as delta_files.py lets a read hold.
 
 Not thread-safe. Calls block on the disk. May not touch: blocks, superblocks.
 """
@@ -31,7 +31,7 @@ class RowPruner:
         files, stores: The rowset's deltas.
 
     Attributes:
-        decoded: The blocks of G3, by their file and their number.
+        decoded: The blocks of deltas that were decoded for the window, by their file and their number.
     """
 
     def __init__(self, candidates: CandidateRows, snapshot: Snapshot, mutable: Mapping[int, int | None],

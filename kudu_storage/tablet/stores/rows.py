@@ -2,13 +2,13 @@
 
 It assigns no OpIds or timestamps and knows no log. For an embedded tablet, `sole_leader` does that.
 
-T3  `applied_timestamp` is that of the last applied operation. A snapshot just above it is complete, without gaps.
-T6  The view is one reference to an immutable value, replaced atomically under `applying`. Readers take it once, after
-    their snapshot, so everything in the snapshot is in the view or was carried over from a store that has left it.
-T7  `history_mark` never decreases, and advances before anything below it is dropped. Readers compare it with their
-    snapshot after taking the view, so none reads dropped history. It outlasts a restart (history.H4).
-T8  Every operation that the log must retain is at or above an anchor. Stores anchor the operations that they hold. All
-    others are covered by the anchor "operations in flight", which advances only while every store has its own.
+- `applied_timestamp` is that of the last applied operation. A snapshot just above it is complete, without gaps.
+- The view is one reference to an immutable value, replaced atomically under `applying`. Readers take it once, after
+  their snapshot, so everything in the snapshot is in the view or was carried over from a store that has left it.
+- `history_mark` never decreases, and advances before anything below it is dropped. Readers compare it with their
+  snapshot after taking the view, so none reads dropped history. It outlasts a restart.
+- Every operation that the log must retain is at or above an anchor. Stores anchor the operations that they hold. All
+  others are covered by the anchor "operations in flight", which advances only while every store has its own.
 
 `applying` is the lock around all changes. May not touch: files, or the log except through `lineage`.
 """
@@ -142,7 +142,7 @@ class TabletRows:
 
     @property
     def view(self) -> View:
-        """The current view, which is replaced atomically (T6). Raises TabletClosed after release()."""
+        """The current view, which is replaced atomically. Raises TabletClosed after release()."""
         view = self._view
         if self._is_released:
             raise TabletClosed("the tablet is closed")
@@ -171,7 +171,7 @@ class TabletRows:
 
     @property
     def auto_counter(self) -> int:
-        """The highest id that the auto-incrementing column has had (auto_increment.N1); 0 without such a column."""
+        """The highest id that the auto-incrementing column has had; 0 without such a column."""
         writes = self._writes
         return self._auto_counter if writes is None else max(self._auto_counter, writes.applier.auto_counter)
 
@@ -310,8 +310,7 @@ class TabletRows:
             self._needs_log_from = None
 
     def wanted_anchors(self) -> dict[str, int]:
-        """Return the first index that each owner needs. The last is IN_FLIGHT_OWNER (T8). The caller holds `applying`.
-        """
+        """Return the first index that each owner needs. The last is IN_FLIGHT_OWNER. The caller holds `applying`."""
         wanted = {}
         for store in self._view.memory:
             wanted[f"memrowset {store.id}"] = store.rows.min_log_index
@@ -336,8 +335,8 @@ class TabletRows:
         self._history_seconds = seconds
 
     def move_history_mark(self) -> int:
-        """Advance the mark past versions that were replaced long enough ago, and return it for the step that drops them
-        (T7).
+        """Advance the mark past versions that were replaced long enough ago, and return it for the step that drops
+        them.
         """
         with uninterrupted, self.applying:
             mark = self.coming_history_mark
@@ -355,7 +354,7 @@ class TabletRows:
 
     @property
     def applied_point(self) -> AppliedPoint:
-        """How far the tablet has got. The index is read first, so the timestamp covers it (stores/lineage.L1)."""
+        """How far the tablet has got. The index is read first, so the timestamp covers it."""
         return AppliedPoint(self.applied_index, self.applied_timestamp)
 
     @property
@@ -367,8 +366,7 @@ class TabletRows:
 
     @property
     def coming_history_mark(self) -> int:
-        """The mark up to which move_history_mark() would allow dropping. 0 means nothing, however little is readable
-        (history.H3).
+        """The mark up to which move_history_mark() would allow dropping. 0 means nothing, however little is readable.
         """
         return min(mark_by_age(self._history_seconds, self.time_us()), self.applied_timestamp + 1)
 
@@ -380,7 +378,7 @@ class TabletRows:
         return error
 
     def latest(self) -> Snapshot:
-        """Return a snapshot of all applied operations (T3)."""
+        """Return a snapshot of all applied operations."""
         latest = self._latest
         if latest.all_before <= self.applied_timestamp:
             self._latest = latest = Snapshot(self.applied_timestamp + 1)

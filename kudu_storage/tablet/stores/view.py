@@ -1,7 +1,7 @@
 """An immutable snapshot of a tablet's stores (Kudu's TabletComponents), which is replaced atomically.
 
 A reader takes the view once and keeps it until it finishes, which also keeps its rowsets' blocks from being deleted. At
-any snapshot, a key is live in at most one store (docs/internals/tablet.V7).
+any snapshot, a key is live in at most one store.
 """
 from dataclasses import field, replace
 
@@ -42,7 +42,7 @@ class FlushedRowSet:
 
 @struct(frozen=True)
 class OutputRowSets:
-    """Rowsets that are written but not yet in the view. Changes to their rows are duplicated to them (applier.A5)."""
+    """Rowsets that are written but not yet in the view. Changes to their rows are duplicated to them (applier.pyx)."""
 
     of_memory: tuple[RowStore, ...] | None = None       # of the older MemRowSet
     of_rowsets: tuple[RowStore, ...] = ()

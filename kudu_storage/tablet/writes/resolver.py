@@ -1,14 +1,14 @@
 """Decides conditional, versioned and atomic writes on a tablet's leader, so that only plain operations are logged.
 
-V1  A write is decided on the rows as all earlier writes will leave them: the latest snapshot, and an overlay of the
-    writes that are not in it. So writes to one row need not wait for each other, and share a sync or a Raft round.
-V2  The caller notes every unapplied write in log order, and logs a decided write directly after them or not at all.
-V3  The caller logs every decision, even one without rows, and reports it once it is applied. So no verdict is reported
-    before the writes that it depends on are durable.
-V4  Reading a row walks all of its changes that are not compacted yet. So the rows of the last decided writes are kept,
-    and stand in for the stored ones while the snapshot ends with exactly those writes. A hot counter is then not read.
-V5  Expected rows are compared in bulk, and only those that differ or are in the overlay are decided one by one. The
-    caller notes such a sparse decision's operations as a plain write.
+- A write is decided on the rows as all earlier writes will leave them: the latest snapshot, and an overlay of the
+  writes that are not in it. So writes to one row need not wait for each other, and share a sync or a Raft round.
+- The caller notes every unapplied write in log order, and logs a decided write directly after them or not at all.
+- The caller logs every decision, even one without rows, and reports it once it is applied. So no verdict is reported
+  before the writes that it depends on are durable.
+- Reading a row walks all of its changes that are not compacted yet. So the rows of the last decided writes are kept,
+  and stand in for the stored ones while the snapshot ends with exactly those writes. A hot counter is then not read.
+- Expected rows are compared in bulk, and only those that differ or are in the overlay are decided one by one. The
+  caller notes such a sparse decision's operations as a plain write.
 
 It takes no lock, and serves one thread at a time. Another thread may apply writes meanwhile.
 """
@@ -28,7 +28,7 @@ from kudu_storage.tablet.stores.view import View
 
 # Deciding more bytes of operations would delay an event loop for milliseconds.
 AT_ONCE_BYTES_MAX: Final = 32 << 10
-# The rows of more bytes of writes are not kept (V4), because no memory budget counts them.
+# The rows of more bytes of writes are not kept, because no memory budget counts them.
 KEPT_BYTES_MAX: Final = 8 << 10
 _Bytes = bytes | memoryview
 
@@ -48,7 +48,7 @@ class _Plain(NamedTuple):
 
 
 class KeptRows(NamedTuple):
-    """Rows by key, as they are once the write `stamp` is applied (V4)."""
+    """Rows by key, as they are once the write `stamp` is applied."""
 
     stamp: Stamp
     layout: RowLayout
@@ -69,12 +69,12 @@ class Resolver:
 
     def note(self, stamp: Stamp, rows: _Bytes, indirect: _Bytes, projection: Projection,
              decision: Decision | None = None, auto_counter: int = 0) -> None:
-        """Record the next write of the log (V2), with its decision if it has one."""
+        """Record the next write of the log, with its decision if it has one."""
         if decision is None:
             self.retire()
             self._plain.append(_Plain(stamp, rows, indirect, projection, auto_counter))
         else:
-            assert not self._plain, "V2"
+            assert not self._plain, "a decided write must directly follow the noted ones"
             self._add(stamp, decision)
 
     def decide(self, rows: _Bytes, indirect: _Bytes, projection: Projection, conditions: Conditions | None = None, *,
@@ -84,7 +84,7 @@ class Resolver:
 
         Args:
             at: The timestamp with which the write was logged, to find the same verdicts again.
-            rejects_oversized: Do not leave the rows above the size limits to the applier (sole_leader.T12).
+            rejects_oversized: Do not leave the rows above the size limits to the applier.
 
         Raises:
             BlockingIOError: Without `waits`, a file has to be read, or there are many rows.

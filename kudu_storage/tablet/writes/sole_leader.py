@@ -2,21 +2,21 @@
 
 The rows themselves are in `TabletRows`.
 
-T1  The OpId and the timestamp are assigned together under `_order`, so their orders agree.
-T2  Operations are applied once acknowledged, in OpId order, by the first thread that waits for one of them or a later
-    one (`rows.applying`). Each COMMIT is queued right afterwards, and no caller waits for it.
-T4  A timestamp handed out for reading is below those of all later operations, even if the tablet is reopened after the
-    machine's clock went back: the sink persists it.
-T5  If a logged operation cannot be applied, the tablet fails. Only reopening it establishes its state.
-T9  A schema change is an ordinary operation, except that nothing else is in flight (`quiesced`) and the MemRowSet is
-    empty when it is appended. So a row is applied with the layout that decoded it, and a MemRowSet has one layout. The
-    change is in the superblock before its COMMIT is queued, and in segment headers from then on.
-T10 Each step is atomic with respect to signals: it runs in an `uninterrupted` block. Waits for the log are outside
-    those blocks or `interruptible`, where all the above holds. A reentrant call from a finalizer raises CalledWithin.
-T11 A write with conditions, or to a table with a version column, is decided under `_order` (resolver.py). It is lost
-    if an operation that it was decided on is lost for lack of space.
-T12 A write with a row above the size limits is decided too, so that row is logged as one that every replay rejects. No
-    file records the limits, and recovery must apply the larger rows that another writer has acknowledged.
+- The OpId and the timestamp are assigned together under `_order`, so their orders agree.
+- Operations are applied once acknowledged, in OpId order, by the first thread that waits for one of them or a later one
+  (`rows.applying`). Each COMMIT is queued right afterwards, and no caller waits for it.
+- A timestamp handed out for reading is below those of all later operations, even if the tablet is reopened after the
+  machine's clock went back: the sink persists it.
+- If a logged operation cannot be applied, the tablet fails. Only reopening it establishes its state.
+- A schema change is an ordinary operation, except that nothing else is in flight (`quiesced`) and the MemRowSet is
+  empty when it is appended. So a row is applied with the layout that decoded it, and a MemRowSet has one layout. The
+  change is in the superblock before its COMMIT is queued, and in segment headers from then on.
+- Each step is atomic with respect to signals: it runs in an `uninterrupted` block. Waits for the log are outside those
+  blocks or `interruptible`, where all the above holds. A reentrant call from a finalizer raises CalledWithin.
+- A write with conditions, or to a table with a version column, is decided under `_order` (resolver.py). It is lost if
+  an operation that it was decided on is lost for lack of space.
+- A write with a row above the size limits is decided too, so that row is logged as one that every replay rejects. No
+  file records the limits, and recovery must apply the larger rows that another writer has acknowledged.
 
 Lock order: rows.applying, the superblock's lock, _order. May not touch: files, or the log except through LogSink.
 """
@@ -318,12 +318,12 @@ class SoleLeader:
         return quiet.is_over
 
     def has_oversized_rows(self, batch: RowBatch) -> bool:
-        """Return whether a cell or a new key is above its limit (T12)."""
+        """Return whether a cell or a new key is above its limit."""
         limits = self.rows.limits
         return bool(batch.unfit_rows(limits.cell_bytes, limits.key_bytes))
 
     def _decide(self, batch: RowBatch, columns: Columns) -> tuple[RowBatch, Decision]:
-        """Return the plain batch that may directly follow `_noted` (T11). The caller holds _order."""
+        """Return the plain batch that may directly follow `_noted`. The caller holds _order."""
         if self._noted is not None and self._noted.is_lost:
             self._forget_noted()
         unknown = list(itertools.takewhile(lambda operation: operation is not self._noted, reversed(self._in_flight)))
@@ -480,7 +480,7 @@ class SoleLeader:
             self._lead()
             return self._in_flight[-1]
 
-    # -- applying (T2): under rows.applying ----------------------------------------------------------------------------
+    # -- applying: under rows.applying ---------------------------------------------------------------------------------
     def _apply_front(self) -> None:
         if self.rows.failure is not None:
             raise self.rows.failure
@@ -523,7 +523,7 @@ class SoleLeader:
         rows.note_applied(operation.timestamp, operation.op_index)
         self._sink.commit(commit)
 
-    # -- schema changes (T9) -------------------------------------------------------------------------------------------
+    # -- schema changes ------------------------------------------------------------------------------------------------
     @property
     def is_quiet(self) -> bool:
         """Whether appends are currently blocked."""
@@ -655,9 +655,7 @@ class SoleLeader:
         self._sink.sync()
 
     def move_anchors(self) -> dict[str, int]:
-        """Anchor the log at each store's first operation, and nowhere else (stores/rows.T8). Returns the anchors by
-        owner.
-        """
+        """Anchor the log at each store's first operation, and nowhere else. Returns the anchors by owner."""
         self.rows.require_own()
         with uninterrupted, self.rows.applying:
             held = self.rows.wanted_anchors()
@@ -671,7 +669,7 @@ class SoleLeader:
 
     # -- time ----------------------------------------------------------------------------------------------------------
     def now(self) -> int:
-        """Return a hybrid time after all operations so far and before all later ones (T4). Raises DiskError."""
+        """Return a hybrid time after all operations so far and before all later ones. Raises DiskError."""
         self.rows.require_own()
         with uninterrupted, self._order:
             self.rows.require_usable()

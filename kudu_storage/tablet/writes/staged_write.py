@@ -1,7 +1,7 @@
 """A transaction in the process that has the tablet: one write, which is decided row by row before it is logged.
 
-X1  From begin() until append() or close(), nothing else is in flight or appended. So transactions are serializable.
-X2  Nothing is logged or applied before append(). The write is then one operation, with one checksum and one timestamp.
+- From begin() until append() or close(), nothing else is in flight or appended. So transactions are serializable.
+- Nothing is logged or applied before append(). The write is then one operation, with one checksum and one timestamp.
 """
 from collections.abc import Callable, Sequence
 from typing import Any, Final
@@ -45,7 +45,7 @@ class StagedWrite:
         self._pause = Pause(None, process)
 
     def begin(self, timeout: float | None) -> Schema:
-        """Wait for other writers (X1), and return the schema."""
+        """Wait for other writers, and return the schema."""
         leader = self._leader
         leader.wait_for_room(timeout)
         with not_reentered:     # It is cheaper than `uninterrupted`, and the caller closes after an interrupt.

@@ -1,7 +1,7 @@
 """The threads that archive all logs of a process: one watches the logs, and a few copy segments while there are any.
 
-V1  At most one thread works for a log at a time.
-V2  One archive never has all threads, so a store that hangs does not hold up the others.
+- At most one thread works for a log at a time.
+- One archive never has all threads, so a store that hangs does not hold up the others.
 """
 import _thread
 import time

@@ -1,14 +1,14 @@
 """Archives the closed segments of one open log, and says how far that has come.
 
-A1  `archived` rises only past segments that are durable in the archive, and log GC keeps all later ones.
-A2  A segment is durable in the log before it is archived, so a power loss does not leave the archive ahead.
-A3  Nothing that was read from the log's files before or during a truncation counts after it.
-A4  The segment in which a write failed is not archived. Recovery decides where it ends.
-A5  A segment follows its predecessor in its timeline, or else begins a new one with a warning.
-A6  Nothing is written to the recorded location while that lacks the archive, because it may be an empty mount point.
-    Another location is a new archive.
-A7  After a gap, archiving goes on, so that rebuilds see the gap. It is an error, and stops log GC, until a reset.
-A8  A directory that has been replaced goes on in its own timeline, and reports that as an error.
+- `archived` rises only past segments that are durable in the archive, and log GC keeps all later ones.
+- A segment is durable in the log before it is archived, so a power loss does not leave the archive ahead.
+- Nothing that was read from the log's files before or during a truncation counts after it.
+- The segment in which a write failed is not archived. Recovery decides where it ends.
+- A segment follows its predecessor in its timeline, or else begins a new one with a warning.
+- Nothing is written to the recorded location while that lacks the archive, because it may be an empty mount point.
+  Another location is a new archive.
+- After a gap, archiving goes on, so that rebuilds see the gap. It is an error, and stops log GC, until a reset.
+- A directory that has been replaced goes on in its own timeline, and reports that as an error.
 
 It holds no reference to the Log and takes none of its locks, so neither waits for the other.
 """
@@ -123,10 +123,10 @@ class LogArchive(ArchivePort):
         self._pid, self._opened_at = os.getpid(), hybrid_time.now()
         self._lock = _thread.RLock()        # Guards the next five, and is never held across I/O.
         self._writer = writer
-        self._generation = 0                # A3: it rises when the writer is given up, and when there is a new one
+        self._generation = 0                # It rises when the writer is given up, and when there is a new one.
         self._is_active = True
         self._closed_sequence = writer.segment_progress[0]
-        self.archived = 0                   # Log GC keeps all segments after this one (A1).
+        self.archived = 0                   # Log GC keeps all segments after this one.
         self._waiters: set[Signal] = set()
         self._has_warned_of_rest = False
         self._recorder = Recorder(directory, options.name)
@@ -203,7 +203,7 @@ class LogArchive(ArchivePort):
         """Return the last segment that can be archived, and the age of the active one's first entry."""
         with self._lock:
             closed, age_s = self._writer.segment_progress
-            if self._writer.is_poisoned:        # Only recovery can tell where the failed segment ends (A4).
+            if self._writer.is_poisoned:        # Only recovery can tell where the failed segment ends.
                 return self._closed_sequence, None
             self._closed_sequence = closed
             return closed, age_s
@@ -306,7 +306,7 @@ class LogArchive(ArchivePort):
 
     # -- truncating and closing ----------------------------------------------------------------------------------------
     def suspend(self) -> None:
-        """Stop before a truncation changes the log's files (A3)."""
+        """Stop before a truncation changes the log's files."""
         with uninterrupted, self._lock:
             self._generation += 1
             self._is_active, self.archived = False, 0
@@ -382,7 +382,7 @@ class LogArchive(ArchivePort):
             raise DiskError("the store cannot be used, because the program is exiting", path=self.options.name)
         if self._timeline is not None and self._timeline_generation == generation \
                 and not self._timeline.has(self.archived):
-            self._timeline_generation = -1      # The predecessor is gone, so look for a timeline again (A5).
+            self._timeline_generation = -1      # The predecessor is gone, so look for a timeline again.
         if self._timeline_generation != generation:
             self._choose_timeline(generation, closed)
         assert self._timeline is not None
@@ -409,7 +409,7 @@ class LogArchive(ArchivePort):
         if not sizes:
             raise DiskError("the log's segments are missing", path=self._directory.path)
         store, record = self._open_store(), self._recorder.read()
-        # It raises if the recorded location lacks the archive, which may be unmounted (A6).
+        # It raises if the recorded location lacks the archive, which may be unmounted.
         if not is_recorded(store, self.options.name, record, min(sizes), self._directory.path):
             _log.warning("log %s: it archives to %s from now on, and no longer to %s", self._directory.path,
                          self.options.name, record.location)
@@ -423,7 +423,7 @@ class LogArchive(ArchivePort):
         timeline, shared = choose_timeline(
             store, self._tablet_id, self._directory.key, self.place.highest_timeline(store, self._tablet_id), sizes,
             functools.partial(self._local_segment, generation), claim, self._lost_number)
-        # Record a gap and go on, so that rebuilds see it (A7).
+        # Record a gap and go on, so that rebuilds see it.
         if (missing := first_missing(store, record, timeline, min(sizes), claim)) is not None:
             with self._recorder.lock:
                 self._require_generation(generation)
@@ -450,7 +450,7 @@ class LogArchive(ArchivePort):
             and repository().introduce(path, self.options.target, self._opened_at, self._note_progress)
 
     def _look_for_successor(self) -> None:
-        """A8. A store that refuses the question fails no archiving."""
+        """Note whether the directory has been replaced. A store that refuses the question fails no archiving."""
         with contextlib.suppress(OSError):
             place, was_replaced = successor_of(self._open_store(), self._directory.path), self._replacement is not None
             self._replacement = None if place is None else InvalidArgument(
@@ -477,7 +477,7 @@ class LogArchive(ArchivePort):
             yield segment
 
     def _make_durable(self, segment: Segment) -> None:
-        """Sync a segment before it is archived (A2)."""
+        """Sync a segment before it is archived."""
         if self._is_synced:
             return
         if self._writer.is_poisoned:

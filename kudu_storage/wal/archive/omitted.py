@@ -67,6 +67,6 @@ class OmittedArchive(ArchivePort):
         self.facts()
 
     def _do_nothing(self, writer: LogWriter | None = None) -> None:
-        """No segment is copied, and a truncation voids the record by itself (wal/archive_record.E2)."""
+        """No segment is copied, and a truncation voids the record by itself."""
 
     hurry = suspend = resume = finish = close = _do_nothing

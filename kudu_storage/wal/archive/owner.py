@@ -1,9 +1,9 @@
 """The file `owner` of a timeline, which names the one directory that archives there. Does blocking I/O.
 
-O1  A copy of a log never continues the original's timeline, even if the original is quiet. It begins its own.
-O2  The file is there before the timeline's first segment, and has a truncation before any segment that follows it.
-O3  Release 0.5.0 records no owner. The first log that continues such a timeline gets it, unless that log is a restored
-    backup which has archived nothing yet.
+- A copy of a log never continues the original's timeline, even if the original is quiet. It begins its own.
+- The file is there before the timeline's first segment, and has a truncation before any segment that follows it.
+- Release 0.5.0 records no owner. The first log that continues such a timeline gets it, unless that log is a restored
+  backup which has archived nothing yet.
 """
 import os
 import posixpath
@@ -65,7 +65,7 @@ class Claim:
         self._own = Owner.of(log_directory, closed_sequence)
 
     def take(self, timeline: str, *, is_empty: bool) -> bool:
-        """Make a timeline the log's own, and record its truncations there. Returns False if it is another's (O1)."""
+        """Make a timeline the log's own, and record its truncations there. Returns False if it is another's."""
         if (data := self._read(timeline)) is None:
             if not is_empty and self._is_new_copy(timeline):
                 return False
@@ -98,7 +98,7 @@ class Claim:
         return None if size is None else self._store.read(posixpath.join(timeline, OWNER), 0, size)
 
     def _is_new_copy(self, timeline: str) -> bool:
-        """Whether this log is a restored backup that has archived nothing yet, and so gets no old timeline (O3)."""
+        """Whether this log is a restored backup that has archived nothing yet, and so gets no old timeline."""
         end = recorded_end(Path(self._directory))
         return end is not None and all((segment_sequence(name) or 0) <= end.sequence
                                        for name in self._store.names(timeline))

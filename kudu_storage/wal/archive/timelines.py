@@ -1,9 +1,9 @@
 """Finds the timeline of an archive that a log continues, and copies segments into it. Does blocking I/O.
 
-T1  No segment or key of an archive is changed or replaced.
-T2  A log continues a timeline only if that has no other version of its segments, and none beyond its last one.
-T3  The key of an encrypted segment is in the timeline before the segment is.
-T4  Only an intact segment is copied. Archiving stops at any other, so log GC keeps it and all that follow.
+- No segment or key of an archive is changed or replaced.
+- A log continues a timeline only if that has no other version of its segments, and none beyond its last one.
+- The key of an encrypted segment is in the timeline before the segment is.
+- Only an intact segment is copied. Archiving stops at any other, so log GC keeps it and all that follow.
 """
 import itertools
 import os
@@ -86,7 +86,7 @@ class Timeline:
             number > sequence for number in filter(None, map(segment_sequence, names)))
 
     def shared_with(self, sizes: dict[int, int], open_local: Opener) -> set[int] | None:
-        """Return which of a log's closed segments it has, or None unless the log continues it (T2).
+        """Return which of a log's closed segments it has, or None unless the log continues it.
 
         Args:
             sizes: The sizes of those segments, by their consecutive sequence numbers.
@@ -111,7 +111,7 @@ class Timeline:
     def add(self, segment: Segment, note_progress: Callable[[], None]) -> bool:
         """Copy a closed segment, unless it is there. Returns False if another one has or claims its number.
 
-        Raises CorruptionError (T4).
+        Raises CorruptionError.
         """
         def content() -> Iterator[bytes]:
             for offset in range(0, segment.file_size, PIECE_BYTES):

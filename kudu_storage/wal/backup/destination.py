@@ -1,8 +1,8 @@
 """The path of a backup: which paths are refused, and when the previous backup there may be replaced.
 
-B1  Only a missing or empty directory is replaced, or an earlier backup of the same source that holds nothing else, is
-    not open for writing, and has not been written since.
-B2  The previous backup is locked against writers until it is gone, because the new one shares its files.
+- Only a missing or empty directory is replaced, or an earlier backup of the same source that holds nothing else, is not
+  open for writing, and has not been written since.
+- The previous backup is locked against writers until it is gone, because the new one shares its files.
 """
 import contextlib
 import fcntl
@@ -39,7 +39,7 @@ class Destination:
         self._is_own: Callable[[str], bool] = lambda name: False
 
     def claim(self, kind: str, source_id: str, is_own: Callable[[str], bool]) -> None:
-        """Raise InvalidArgument unless the path may be replaced (B1). `is_own` knows the names in such a backup."""
+        """Raise InvalidArgument unless the path may be replaced. `is_own` knows the names in such a backup."""
         self._is_own = is_own
         if self.previous is None:
             return
@@ -76,7 +76,7 @@ class Destination:
                                       "would be lost", path=self.path, advice=ELSEWHERE)
 
     def lock_log(self, directory: str) -> None:
-        """Keep writers out of a log directory until the backup has ended (B2). Raises LogLocked."""
+        """Keep writers out of a log directory until the backup has ended. Raises LogLocked."""
         with uninterrupted:
             lock = self.locks.enter_context(LockFile(os.path.join(directory, LOCK_NAME), os.O_RDWR | os.O_CREAT))
         try:

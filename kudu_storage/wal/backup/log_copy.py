@@ -1,6 +1,6 @@
 """Writes a pinned log into a backup, and verifies it there.
 
-Segments keep their names and their plaintext. An encrypted one gets a new file key (files/encryption.E1).
+Segments keep their names and their plaintext. An encrypted one gets a new file key.
 """
 import contextlib
 import errno

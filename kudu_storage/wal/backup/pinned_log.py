@@ -1,10 +1,10 @@
 """Fixes the end of a log that another process may be writing, and keeps its segments readable.
 
-P1  The segments are consecutive, of one history, and end at an entry boundary. They hold every entry that was
-    acknowledged before they were pinned, and possibly some later ones.
-P2  An open segment keeps its bytes whatever log GC or a truncation does, because both only remove or replace files.
-    Where descriptors are scarce, closed segments are opened again to be read, and may be gone by then.
-P3  No consumer's position is later than it was at the log's end, so a restored consumer skips nothing.
+- The segments are consecutive, of one history, and end at an entry boundary. They hold every entry that was
+  acknowledged before they were pinned, and possibly some later ones.
+- An open segment keeps its bytes whatever log GC or a truncation does, because both only remove or replace files. Where
+  descriptors are scarce, closed segments are opened again to be read, and may be gone by then.
+- No consumer's position is later than it was at the log's end, so a restored consumer skips nothing.
 """
 import contextlib
 import os
@@ -53,7 +53,7 @@ class PinnedLog:
     last: OpId
     timestamp: int
     positions: dict[str, int]       # of the consumers, by name
-    anchored_index: int             # see short_runs.U1; 0 if there is none
+    anchored_index: int             # the lowest that a program has anchored (short_runs.py); 0 if there is none
 
     @property
     def length(self) -> int:
@@ -112,7 +112,7 @@ def _pin(directory: str, held: contextlib.ExitStack) -> PinnedLog:
 
 
 def _require_one_history(found: Found) -> None:
-    """Raise SourceChanged if a truncation or a roll came between the opening of two segments (P1)."""
+    """Raise SourceChanged if a truncation or a roll came between the opening of two segments."""
     for segment in found.segments[:-1]:
         if not segment.closed and replace(segment).look_again():
             raise SourceChanged

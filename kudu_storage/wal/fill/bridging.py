@@ -1,13 +1,13 @@
 """Fills holes with the operations of copies whose files differ, such as those of other members. Pure.
 
-G1  Two copies that have the same operation, with its timestamp and content, have the same ones before it. So a source
-    is trusted up to an operation that it shares with what follows the hole. What precedes the hole proves nothing.
-G2  In a Raft group, a term has one leader. So another member is also trusted up to its last operation of the term in
-    which the hole ends, if it shares an operation of that term: a copy of the whole group uses the later terms too.
-    A copy of this member's own files is not trusted, because it may have been opened on its own.
-G3  A source that has other content under an OpId before the hole is never used.
-G4  The hole may have replaced operations before it. It is filled from the first of those on, and only if the source
-    or an unchanged term shows which that is.
+- Two copies that have the same operation, with its timestamp and content, have the same ones before it. So a source is
+  trusted up to an operation that it shares with what follows the hole. What precedes the hole proves nothing.
+- In a Raft group, a term has one leader. So another member is also trusted up to its last operation of the term in
+  which the hole ends, if it shares an operation of that term: a copy of the whole group uses the later terms too. A
+  copy of this member's own files is not trusted, because it may have been opened on its own.
+- A source that has other content under an OpId before the hole is never used.
+- The hole may have replaced operations before it. It is filled from the first of those on, and only if the source or an
+  unchanged term shows which that is.
 """
 import itertools
 from collections.abc import Callable, Sequence
@@ -99,7 +99,7 @@ class Bridging:
         usable, is_trusted = [], False
         for source in self._sources():
             overlaps = list(self.known.compare(source.history))
-            # A source with other content under a known OpId has another history (G3).
+            # A source with other content under a known OpId has another history.
             if all(overlap.verdict != "forked" for overlap in overlaps):
                 is_member = self._has_commits and any(
                     overlap.verdict == "same" and overlap.term == term for overlap in overlaps) \
@@ -109,10 +109,10 @@ class Bridging:
             has_grown = False
             for history, is_member in usable:
                 overlaps = list(truth.compare(history))
-                # Two copies that share an operation also share all before it (G1).
+                # Two copies that share an operation also share all before it.
                 proven = [one.last for one in itertools.takewhile(lambda one: one.verdict == "same", overlaps)]
                 if is_member and len(proven) == len(overlaps):
-                    # A term has one leader, so a member's operations of that term are the same (G2).
+                    # A term has one leader, so a member's operations of that term are the same.
                     proven += [one.last for one in history.ranges if one.term == term]
                 is_trusted |= bool(proven)
                 has_grown |= bool(proven) and truth.adopt(history, min(last, max(proven)))
@@ -120,7 +120,7 @@ class Bridging:
                 return is_trusted
 
     def _bridge(self, hole: Hole, truth: OpHistory, last: int, *, is_doubtful: bool = False) -> None:
-        """Fill a hole up to the index `last`, or as far as `truth` has no gap (G4)."""
+        """Fill a hole up to the index `last`, or as far as `truth` has no gap."""
         known = self.known
         overlaps = list(known.compare(truth))
         first = min([known.last + 1, last + 1, *(one.first for one in overlaps if one.verdict != "same")])

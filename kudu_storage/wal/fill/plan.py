@@ -1,10 +1,10 @@
 """Decides what a filled log consists of, and what it still lacks. Read-only.
 
-F1  The result has no gap: it ends at the first hole that cannot be filled.
-F2  A COMMIT names the stores of one replica, so it comes only from a version of the same file. A write whose COMMIT is
-    lost is applied again, which is right only if it is not flushed (internals/tablet.C2). All later COMMITs are then
-    left out, so that the operations are applied in order.
-F3  A segment whose header is lost gets that of another one, with no schema change between their beginnings.
+- The result has no gap: it ends at the first hole that cannot be filled.
+- A COMMIT names the stores of one replica, so it comes only from a version of the same file. A write whose COMMIT is
+  lost is applied again, which is right only if it is not flushed. All later COMMITs are then left out, so that the
+  operations are applied in order.
+- A segment whose header is lost gets that of another one, with no schema change between their beginnings.
 """
 import contextlib
 import functools
@@ -86,7 +86,7 @@ class FillPlan:
             last.items.append(Hole())
 
     def _find_headers(self) -> None:
-        """Give each segment that has lost its header that of another one with the same schema (F3)."""
+        """Give each segment that has lost its header that of another one with the same schema."""
         changes = list(itertools.accumulate((any(one.alters_schema() for one in draft.operations())
                                              for draft in self.drafts), initial=0))
         models = {count: draft.model for count, draft in zip(changes, self.drafts, strict=False) if draft.model}
@@ -101,7 +101,7 @@ class FillPlan:
                 return
 
     def _settle_commits(self, flushed_until: Callable[[], int | None]) -> None:
-        """Settle lost COMMITs. Applying their writes again is right only if those are not flushed (F2)."""
+        """Settle lost COMMITs. Applying their writes again is right only if those are not flushed."""
         history, runs = self.history(), [run for draft in self.drafts for run in draft.runs]
         if not history or not any(run.summary.has_rows for run in (*runs, *(one.run for one in history.ranges))):
             return

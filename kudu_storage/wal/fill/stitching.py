@@ -1,10 +1,10 @@
 """Fills segments from other versions of the same files, as backups and archives have them. Read-only.
 
-S1  Files with the same number and the same writer are versions of one segment, and have an entry at the same offset.
-    Without a writer, equal footers show that, for the segment and for those before it in the same source.
-S2  A segment names the writer before it, so the log is walked backwards. Nothing shows what follows a segment.
-S3  A version may go on where this log was truncated, or restored from a shorter copy. So what follows the log's own
-    last run is taken only as far as the rest of the log, the segment's own file or the known end confirms it.
+- Files with the same number and the same writer are versions of one segment, and have an entry at the same offset.
+  Without a writer, equal footers show that, for the segment and for those before it in the same source.
+- A segment names the writer before it, so the log is walked backwards. Nothing shows what follows a segment.
+- A version may go on where this log was truncated, or restored from a shorter copy. So what follows the log's own last
+  run is taken only as far as the rest of the log, the segment's own file or the known end confirms it.
 """
 from collections import Counter
 from collections.abc import Iterator, Sequence
@@ -90,7 +90,7 @@ def _writer_before(successor: SegmentWriter | None, sequence: int) -> int | None
 
 def _versions(own: LogFiles, sources: Sequence[LogFiles], sequence: int, writer_id: int | None,
               relatives: set[LogFiles]) -> Iterator[tuple[LogFiles, Segment]]:
-    """S1. `relatives` are the sources that have a version of the next segment."""
+    """Yield the versions of a segment. `relatives` are the sources that have a version of the next one."""
     for files in sources:
         file = files.segment(sequence)
         if file is None or file.sequence != sequence:
@@ -178,7 +178,7 @@ def _borrow(own: Segment | None, versions: list[Segment], at: int) -> Run | None
 
 
 def _confirm_tail(draft: Draft, later: _Later, known_index: int | None) -> None:
-    """Keep a borrowed tail only as far as it is confirmed, because this log may have been truncated (S3)."""
+    """Keep a borrowed tail only as far as it is confirmed, because this log may have been truncated."""
     own, runs = draft.own, draft.runs
     tail = runs[max((place + 1 for place, run in enumerate(runs) if not run.is_borrowed), default=0):]
     if not tail or (draft.writer is not None and draft.writer.id == later.writer_id):

@@ -280,7 +280,7 @@ class WritableBackend(FileBackend):
                 self._changing = False
 
     def require_directory(self) -> None:
-        """Raise LogPoisoned if the directory is gone or is now another log's (wal/core.K8), DiskError if unknown.
+        """Raise LogPoisoned if the directory is gone or is now another log's, DiskError if unknown.
 
         Called before files are removed, truncated or synced by name.
         """

@@ -1,10 +1,10 @@
 """The backend of a read-only log: a fixed view of files that another process may be writing, or that none can.
 
-N1  Nothing is created, locked or changed.
-N2  A view ends at the last entry that was intact when it was taken. The writer may not have acknowledged it yet.
-N3  A segment that is no longer the same file, or was rewritten at the view's end, is not read. It was removed by log GC
-    or truncated, and a reader gets the matching error. An iterator still returns what it has already read.
-N4  An iterator keeps the view that it began with, and its files. It outlasts refresh() and close().
+- Nothing is created, locked or changed.
+- A view ends at the last entry that was intact when it was taken. The writer may not have acknowledged it yet.
+- A segment that is no longer the same file, or was rewritten at the view's end, is not read. It was removed by log GC
+  or truncated, and a reader gets the matching error. An iterator still returns what it has already read.
+- An iterator keeps the view that it began with, and its files. It outlasts refresh() and close().
 """
 import _thread
 import os
@@ -104,11 +104,11 @@ class _View(LogReading):
         return self.state, self._listed
 
     def holding(self) -> View:
-        """Return `look` for a reader, which shares the held files for as long as it exists (N4)."""
+        """Return `look` for a reader, which shares the held files for as long as it exists."""
         return partial(lambda _: self.look(), self.held)
 
     def open_segment(self, sequence: int, *, ignore_footer: bool = False) -> Segment:
-        """Open a segment as it was when the view was taken. Raises Collected, NotYetWritten (N3)."""
+        """Open a segment as it was when the view was taken. Raises Collected, NotYetWritten."""
         known = self._known[sequence]
         try:
             segment = super().open_segment(sequence, ignore_footer=ignore_footer or known._closed is None)

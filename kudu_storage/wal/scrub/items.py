@@ -1,7 +1,7 @@
 """The unit of a scrub's work, and the rule that tells a fault of a file from the work of its store.
 
-I1  A scrub pins nothing. An error counts only if the store needed the same bytes before and after the read.
-I2  A shortage of descriptors or memory says nothing about a file. It interrupts the pass.
+- A scrub pins nothing. An error counts only if the store needed the same bytes before and after the read.
+- A shortage of descriptors or memory says nothing about a file. It interrupts the pass.
 """
 import copy
 import os
@@ -41,7 +41,7 @@ def file_item(key: str, path: str | os.PathLike[str], read: Callable[[str], obje
 
 
 def problem_of(item: Item, reader: DiskReader) -> KuduStorageError | None:
-    """Verify an item. Returns None if it is intact or no longer needed (I1), and raises if that is unknown (I2)."""
+    """Verify an item. Returns None if it is intact or no longer needed, and raises if that is unknown."""
     while (version := item.version()) is not None:
         try:
             item.verify(reader)

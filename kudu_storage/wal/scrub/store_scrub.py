@@ -1,10 +1,10 @@
 """The scrub of an open store, and the thread that runs it. Every store has one log, with which its scrub ends.
 
-S1  Nothing waits for the thread. Once the log is closed, it reports nothing, and it never creates a file.
-S2  The thread refers to stores only weakly, so one that is dropped without close() is still released.
-S3  Of the processes that share a log, the one that has locked the progress file does the work. A fork drops that lock.
-S4  A pass is complete once each item that it listed was verified, was found to be bad, or is no longer needed.
-S5  A problem is reported until its item is intact again or no longer needed, also after a restart.
+- Nothing waits for the thread. Once the log is closed, it reports nothing, and it never creates a file.
+- The thread refers to stores only weakly, so one that is dropped without close() is still released.
+- Of the processes that share a log, the one that has locked the progress file does the work. A fork drops that lock.
+- A pass is complete once each item that it listed was verified, was found to be bad, or is no longer needed.
+- A problem is reported until its item is intact again or no longer needed, also after a restart.
 """
 import contextlib
 import fcntl
@@ -44,7 +44,7 @@ def start_scrub(log: ScrubbedLog, options: ScrubOptions, listing: Listing = tupl
     """Scrub a store until its log is closed. Does blocking I/O, and raises OutOfMemory if no thread can be started.
 
     Args:
-        listing: Returns the store's items other than its segments. It must not keep the store alive (S2).
+        listing: Returns the store's items other than its segments. It must not keep the store alive.
         on_problem: Called in the scrub's thread each time that an item is read and is bad, once `stats()` shows it.
         scrubber: The thread and the rate to share with other stores. By default the store gets its own.
         advise: Corrects a problem's advice before it is logged and recorded.
@@ -135,7 +135,7 @@ class StoreScrub:
         self._retry_at = time.monotonic() + min(self.options.interval_s, _RETRY_S)
 
     def _lock(self) -> bool:
-        """Adopt the stored progress, and return False if another process is at work (S3)."""
+        """Adopt the stored progress, and return False if another process is at work."""
         is_free = True
         try:
             self._file = LockFile(self._path, os.O_RDWR | os.O_NOFOLLOW)

@@ -148,7 +148,7 @@ class SharedLogArchive(LogArchive):
             return self._has_turn
 
     def _notice_history(self) -> None:
-        """Another process may truncate the log at any time (archive/log_archive.A3)."""
+        """Another process may truncate the log at any time."""
         with self._lock:
             if self._history != (history := self._page.history) and self._generation >= 0:
                 self._history, self._generation = history, self._generation + 1

@@ -1,8 +1,8 @@
 """The files of a shared log as all its processes see them: joining, recovery, settings and truncation.
 
-J1  The first process to join finds no other. It trusts nothing in the lock file, and recovers the log.
-J2  Whatever went wrong, a death within a write or a failed sync, the remedy is the recovery that opening runs.
-J3  Recovery and truncation hold the locks RETENTION and TAIL, and rewrite the page as the files then are.
+- The first process to join finds no other. It trusts nothing in the lock file, and recovers the log.
+- Whatever went wrong, a death within a write or a failed sync, the remedy is the recovery that opening runs.
+- Recovery and truncation hold the locks RETENTION and TAIL, and rewrite the page as the files then are.
 """
 import contextlib
 import dataclasses
@@ -148,7 +148,7 @@ class SharedFiles:
         self.settings.admit(self._opening.options, self._opening.tablet_id, self.path)
 
     def _begin(self) -> None:
-        """Recover the log as the first process, which can trust nothing in the lock file (J1)."""
+        """Recover the log as the first process, which can trust nothing in the lock file."""
         opening, options = self._opening, self._opening.options
         if not is_locked(self.directory.lock.fd, Lock.PRESENCE):
             if self._has_unrecorded_gc():
@@ -244,7 +244,7 @@ class SharedFiles:
     # -- recovery and truncation ---------------------------------------------------------------------------------------
     @contextlib.contextmanager
     def recovered(self, *more: Lock) -> Iterator[None]:
-        """Within the block, the log needs no recovery, and no other process changes its files (J3)."""
+        """Within the block, the log needs no recovery, and no other process changes its files."""
         with self.locks.holding(Lock.RETENTION, *more, Lock.TAIL):
             if self.page.needs_recovery:
                 self._recover(self.settings)
@@ -297,7 +297,7 @@ class SharedFiles:
                 self.disk.sync_dir(self.path)
 
     def _recover(self, settings: Settings) -> None:
-        """J2. After a failure, the page still says that the log needs recovery."""
+        """Run the recovery of an opening. After a failure, the page still says that the log needs recovery."""
         if self.directory.is_replaced():
             raise disk_error("cannot recover the log", OSError(errno.ESTALE, "its directory was replaced"), self.path)
         self.page.begin_rewrite()

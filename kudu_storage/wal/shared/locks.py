@@ -1,8 +1,8 @@
 """The locks of a shared log, which exclude other processes and other threads.
 
-L1  The kernel releases the locks of a process that dies. No lock is broken by a timeout, since its holder may go on.
-L2  A thread that waits holds none of the locks that it asks for, so a wait delays nothing else.
-L3  A wait can be interrupted or given up. It ends after the deadline of `limited()`, or logs what it waits for.
+- The kernel releases the locks of a process that dies. No lock is broken by a timeout, since its holder may go on.
+- A thread that waits holds none of the locks that it asks for, so a wait delays nothing else.
+- A wait can be interrupted or given up. It ends after the deadline of `limited()`, or logs what it waits for.
 """
 import _thread
 import contextlib
@@ -44,7 +44,7 @@ def holder_text(pid: int, lock: Lock) -> str:
 
 
 class Wait:
-    """One wait for another process (L3)."""
+    """One wait for another process."""
 
     def __init__(self, path: str) -> None:
         self._path, self._began, self._has_logged = path, time.monotonic(), False

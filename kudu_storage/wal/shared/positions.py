@@ -74,18 +74,18 @@ class SharedPositions:
                         write(file, min(file.number, next_index), self._disk)
 
     def move_up(self, first_index: int) -> None:
-        """Correct the positions below the first entry (consumer_positions.C3), while no process has the log open."""
+        """Correct the positions below the first entry, while no process has the log open."""
         for file in self.files().values():
             if 0 < file.number < first_index:
                 warn_of_lost_position(file)
                 recover_position(file, first_index, self._disk)
 
     def record(self) -> None:
-        """Name all consumers in a manifest that may be new (consumer_positions.C3). It needs the lock RETENTION."""
+        """Name all consumers in a manifest that may be new. It needs the lock RETENTION."""
         record_consumers(self._directory, consumer_names(self._directory), self._disk)
 
     def make_durable(self) -> None:
-        """Sync the positions that were read before, since log GC is about to rely on them (consumer_positions.C1)."""
+        """Sync the positions that were read before, since log GC is about to rely on them."""
         stored = {name: file for name, file in self.files().items() if file.number}
         for file in stored.values():
             sync_file(file.path, self._disk)

@@ -59,7 +59,7 @@ class SharedReading(LogReading):
         mutex = self._files.locks.mutex(Lock.RETENTION)
         if self._version() != self._known and mutex.acquire(blocking=False):
             try:
-                with given_up_when(lambda: True):       # A wait would hold the mutex (shared/locks.L2).
+                with given_up_when(lambda: True):       # A wait would hold the mutex.
                     self.catch_up()
             finally:
                 mutex.release()

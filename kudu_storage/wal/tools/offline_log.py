@@ -1,10 +1,10 @@
 """The reader of all `wal` commands. It yields what is intact in a log, and records what is not. Read-only.
 
 Invariants:
-O1  Whatever is passed over is named in `problems`. Corruption ends a segment, and reading continues with the next.
-O2  A zero-filled or torn tail of an unclosed last segment is the normal end of a log, unless it was synced.
-O3  The log may be written meanwhile. All segments are opened first, and their descriptors outlast log GC.
-O4  A second file with a segment's number, and a segment of another tablet, are checked, but yield no entries.
+- Whatever is passed over is named in `problems`. Corruption ends a segment, and reading continues with the next.
+- A zero-filled or torn tail of an unclosed last segment is the normal end of a log, unless it was synced.
+- The log may be written meanwhile. All segments are opened first, and their descriptors outlast log GC.
+- A second file with a segment's number, and a segment of another tablet, are checked, but yield no entries.
 
 Without a manifest, a missing first or last segment cannot be noticed: the rest is a valid log.
 """
@@ -288,7 +288,7 @@ class OfflineLog:
 
     @property
     def warnings(self) -> list[str]:
-        """What was passed over although it is no problem (O2), and what the caller has added."""
+        """What was passed over although it is no problem, and what the caller has added."""
         torn = [f"{file.name} ends in a partly written entry at offset {file.end.offset}, which is not shown"
                 for file in self.members[-1:] if file.end is not None and file.end.status == "torn_tail"
                 and not file.problems()]

@@ -1,14 +1,14 @@
 """Copies the intact prefix of a corrupt log into a new directory. Never writes to its input.
 
-With sources, wal/fill/ first fills the log from them. P2 then holds for intact segments only.
+With sources, wal/fill/ first fills the log from them. Only its intact segments are then copied byte for byte.
 
 Invariants:
-P1  The output is a prefix of the log: nothing is copied after the first position where an entry may be missing.
-P2  Intact segments are copied byte for byte. A corrupt one is truncated after its last valid entry, and gets a new
-    footer only if others follow it. A header is changed only in a corrupt tablet id, so it still names its writer.
-P3  All files and their names are durable when repair() returns. Until then, the output's manifest requires a segment
-    that does not exist, so that nothing takes an interrupted repair for a log. The next repair replaces it.
-P4  A shortened log records how far it had reached, so that a replica does not vote with less (R17).
+- The output is a prefix of the log: nothing is copied after the first position where an entry may be missing.
+- Intact segments are copied byte for byte. A corrupt one is truncated after its last valid entry, and gets a new footer
+  only if others follow it. A header is changed only in a corrupt tablet id, so it still names its writer.
+- All files and their names are durable when repair() returns. Until then, the output's manifest requires a segment that
+  does not exist, so that nothing takes an interrupted repair for a log. The next repair replaces it.
+- A shortened log records how far it had reached, so that a replica does not vote with less (R17).
 """
 import contextlib
 import fcntl
@@ -128,7 +128,7 @@ def repair(directory: str | os.PathLike[str], out: str | os.PathLike[str], *,
     Args:
         sources: Backups, archives or directories of other members to fill the log from. The result is a FillReport.
         backups: Reads the backups in the sources that are repositories.
-        flushed_until: Returns a timestamp after which no write of the log's tablet is flushed, or None (fill/plan.F2).
+        flushed_until: Returns a timestamp after which no write of the log's tablet is flushed, or None.
     """
     names = [arguments.path(source) for source in arguments.items(sources, "sources", "a list of paths")]
     with OfflineLog(directory) as log, contextlib.ExitStack() as locks:
@@ -355,7 +355,7 @@ def _prepare(directory: str, out: str | os.PathLike[str], locks: contextlib.Exit
 
 
 def _clear(target: str, lock: LockFile) -> None:
-    """Remove what an interrupted repair has left, except its manifest (P3). Raises InvalidArgument for other files."""
+    """Remove what an interrupted repair has left, except its manifest. Raises InvalidArgument for other files."""
     try:
         fcntl.flock(lock.fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError:

@@ -1,10 +1,10 @@
 """The steps with which `kudu-storage repair` fixes a stopped log in place. Planning them only reads.
 
-I1  A file is linked into set-aside/ before it is replaced or removed. So nothing is destroyed, and only the segments
-    that change need room.
-I2  Segments change newest first, and the manifest last. So the oldest hole closes last, and after a kill the log is
-    still refused, or has its final segments.
-I3  A log has no gap, so it keeps either the entries before its first hole or those after its last one.
+- A file is linked into set-aside/ before it is replaced or removed. So nothing is destroyed, and only the segments that
+  change need room.
+- Segments change newest first, and the manifest last. So the oldest hole closes last, and after a kill the log is still
+  refused, or has its final segments.
+- A log has no gap, so it keeps either the entries before its first hole or those after its last one.
 """
 import contextlib
 import dataclasses
@@ -73,7 +73,7 @@ class Step(NamedTuple):
 
 
 class Remainder(NamedTuple):
-    """What a log can go on with (I3). It has no plan if that is nothing."""
+    """What a log can go on with. It has no plan if that is nothing."""
 
     plan: FillPlan | None = None
     indexes: range = range(0)
@@ -189,7 +189,7 @@ class LogRepair:
         if kept is not None:
             self._announce(kept, disk)
             _remove(directory, disk, kinds.INDEX)
-        # The oldest hole closes last, so a killed repair leaves a log that is refused (I2).
+        # The oldest hole closes last, so a killed repair leaves a log that is refused.
         for path in sorted({*going, *new}, reverse=True):
             if path in new:
                 disk.rename(new[path], path)
@@ -235,7 +235,7 @@ def _settle(directory: str, bad: Sequence[FileState], disk: Disk, *, forgets_end
     """Make the small files again, as opening does."""
     consumers = [kinds.CONSUMER.path(directory, name) for name in consumer_names(directory)]
     for fault in bad:
-        if fault.kind is kinds.ARCHIVE:     # The log still has an archive (archive_record.E3).
+        if fault.kind is kinds.ARCHIVE:     # The log still has an archive.
             write_record(directory, UNKNOWN, disk)
         elif fault.kind is not kinds.CONSUMER or fault.state is State.UNREADABLE:
             disk.unlink(fault.path)

@@ -1,9 +1,9 @@
 """Tails a log that is being written: new batches of the last segment, then of later segments. Read-only.
 
 The caller controls waiting: `wait` is called when there is nothing new, and returns whether to continue. Invariants:
-T1  A batch is returned once, in order, and only when complete. What looks torn is read again after waiting.
-T2  The reader leaves a segment only after the next segment has begun and a last read found nothing more.
-T3  Each problem is reported once, and reading continues after it.
+- A batch is returned once, in order, and only when complete. What looks torn is read again after waiting.
+- The reader leaves a segment only after the next segment has begun and a last read found nothing more.
+- Each problem is reported once, and reading continues after it.
 """
 import os
 from collections import Counter

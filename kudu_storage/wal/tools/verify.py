@@ -1,8 +1,8 @@
 """Reads an entire log and reports its contents and problems. Read-only; it makes no decisions.
 
 Invariants:
-V1  Every segment file in the directory gets exactly one report, whatever is wrong with it.
-V2  The entries counted are those that Kudu's reader would return before it stops.
+- Every segment file in the directory gets exactly one report, whatever is wrong with it.
+- The entries counted are those that Kudu's reader would return before it stops.
 """
 import os
 from collections.abc import Callable

@@ -153,7 +153,7 @@ def test_check_notices_an_anchor_under_a_wrong_index(registry: AnchorRegistry) -
     anchor = registry.register(5, "reader")
     registry.check()
     anchor._index = 6
-    with pytest.raises(InternalError, match="A1"):
+    with pytest.raises(InternalError, match="registered under the wrong index"):
         registry.check()
 
 

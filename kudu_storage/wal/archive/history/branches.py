@@ -3,12 +3,12 @@
 A timeline begins with the segments that its log still had. Those before them are in the timeline that the log, or the
 log that it was copied from, had until then.
 
-H1  A segment follows one of another timeline only if its writer continues that one's, and its operations do too.
-H2  A starting Kudu server rewrites its log under new numbers and without writers. Such a log continues any other whose
-    last operation it has, with the same term and timestamp.
-H3  A segment that cannot be read fits any neighbour. A rebuild checks each segment again, and ends at that one.
-H4  Release 0.5.0 may continue a timeline whose last segment the log has truncated since (history/segments.V6). So two
-    branches can share a segment, and yet differ in an earlier one, which is then the last of its writer.
+- A segment follows one of another timeline only if its writer continues that one's, and its operations do too.
+- A starting Kudu server rewrites its log under new numbers and without writers. Such a log continues any other whose
+  last operation it has, with the same term and timestamp.
+- A segment that cannot be read fits any neighbour. A rebuild checks each segment again, and ends at that one.
+- Release 0.5.0 may continue a timeline whose last segment the log has truncated since. So two branches can share a
+  segment, and yet differ in an earlier one, which is then the last of its writer.
 """
 import contextlib
 import itertools
@@ -65,7 +65,7 @@ class Branch:
         return pieces[::-1]
 
     def _parent(self, run: range) -> Branch | None:
-        """Return the branch whose timeline has the segment before these (H1, H3, H4)."""
+        """Return the branch whose timeline has the segment before these."""
         sequence, own = run.start - 1, self.timeline
         if not (holders := [branch for branch in self._older if branch.timeline.has(sequence)]):
             return None
@@ -223,7 +223,7 @@ class Branch:
 
     @cached_property
     def rewrites(self) -> tuple[Branch, Operation] | None:
-        """The branch that it continues under other numbers, and where it has that one's last operation (H2)."""
+        """The branch that it continues under other numbers, and where it has that one's last operation."""
         if self._older and self.begins_without_writer:
             for older in sorted(self._older, key=lambda branch: -branch.last_index):
                 if older.pieces and older.pieces[0].timeline is not self.pieces[0].timeline \
@@ -246,7 +246,7 @@ class Branch:
             and (own == others or (own.writer is not None and own.writer == others.writer))
 
     def _partings(self, other: Branch, sequence: int) -> Iterator[int]:
-        """Yield the last segment that both share, and each earlier one of which they have different lengths (H4)."""
+        """Yield the last segment that both share, and each earlier one of which they have different lengths."""
         yield sequence
         while (own := self.outline(sequence)) and own.writer and self.holder(sequence) is not other.holder(sequence):
             sequence = min(own.writer.first_sequence, sequence) - 1

@@ -1,14 +1,14 @@
 """Decides which branches of a log count at a time, and which of them a rebuild follows.
 
-F1  Only a recorded fact ends a branch: a truncation in its own directory, a later branch of that directory or its
-    place which has all its operations, or the user's choice. For earlier times it still counts.
-F2  Branches that have the same operations before a time are no fork for that time, and neither is a later copy.
-F3  Among the others, a backup decides only by belonging to exactly one. A copy's branch is never taken for that of the
-    directory which was backed up, even if that has written nothing since, unless it has taken that one's place.
-F4  A newer branch that does not continue the backup may be the same log after a gap or an unrecorded truncation, also
-    if another directory has written it at the same path. The end of the older one is then not the log's end.
-F5  After a truncation, a new timeline gets all retained segments again. Until it has all operations that were kept,
-    the log before the truncation is the latest that the archive has, though not its end.
+- Only a recorded fact ends a branch: a truncation in its own directory, a later branch of that directory or its place
+  which has all its operations, or the user's choice. For earlier times it still counts.
+- Branches that have the same operations before a time are no fork for that time, and neither is a later copy.
+- Among the others, a backup decides only by belonging to exactly one. A copy's branch is never taken for that of the
+  directory which was backed up, even if that has written nothing since, unless it has taken that one's place.
+- A newer branch that does not continue the backup may be the same log after a gap or an unrecorded truncation, also if
+  another directory has written it at the same path. The end of the older one is then not the log's end.
+- After a truncation, a new timeline gets all retained segments again. Until it has all operations that were kept, the
+  log before the truncation is the latest that the archive has, though not its end.
 """
 import itertools
 import math
@@ -71,7 +71,7 @@ class History:
         return [branch for branch in left if branch not in dropped] or self.branches
 
     def _not_ended(self, time: float) -> list[Branch]:
-        """Return the branches that no recorded fact has ended by that time (F1)."""
+        """Return the branches that no recorded fact has ended by that time."""
         dropped = set()
         for count, older in enumerate(self.branches, 1):
             later = self.branches[count:]
@@ -80,7 +80,7 @@ class History:
         return [branch for branch in self.branches if branch not in dropped and not self._is_abandoned(branch, time)]
 
     def _is_abandoned(self, branch: Branch, time: float) -> bool:
-        """Whether the user has chosen another branch in its place by that time (F1)."""
+        """Whether the user has chosen another branch in its place by that time."""
         own = branch.timeline.choice
         return any(branch.last <= choice.abandoned.get(branch.name, -1) and (own is None or own.serial < choice.serial)
                    and time > self._took_over_at(chosen, choice, branch)
@@ -141,7 +141,7 @@ class History:
         fitting = [route for route in routes if route.fit == Fit.CONTINUES]
         if not fitting:
             return self._dead_end(routes, until)
-        # A copy's branch must not be taken for that of the directory which was backed up (F3).
+        # A copy's branch must not be taken for that of the directory which was backed up.
         if not any(route.is_of_source for route in fitting):
             first = routes.index(fitting[0])
             fitting += [route for number, route in enumerate(routes) if route not in fitting
@@ -155,7 +155,7 @@ class History:
         return self._checked_end(fitting[0], routes, until)
 
     def _is_unconfirmed_copy(self, route: Route) -> bool:
-        """F3. The backup may also have been taken from a snapshot, while its last writer went on."""
+        """Whether it may be a copy's. The backup may also be of a snapshot, taken while its last writer went on."""
         branch, start = route.branch, route.start
         if route.changes_nothing or branch.timeline.is_surviving or not branch.timeline.directory_id:
             return False
@@ -187,7 +187,7 @@ class History:
         return self._checked_end(best, routes, until)
 
     def _checked_end(self, route: Route, routes: list[Route], until: int | None) -> Route:
-        """Doubt the route's end if a newer branch may be the same log after a gap or a truncation (F4)."""
+        """Doubt the route's end if a newer branch may be the same log after a gap or a truncation."""
         own = route.branch
         for other in routes[routes.index(route) + 1:]:
             newer = other.branch
@@ -213,7 +213,7 @@ class History:
                                   [own, newer])
 
     def _before_truncation(self, route: Route, until: int | None) -> Route | None:
-        """Return the route from before a truncation, while the new timeline lacks operations that were kept (F5)."""
+        """Return the route from before a truncation, while the new timeline lacks operations that were kept."""
         own = route.branch
         for older in reversed(self.branches[:self.branches.index(own)] if route.is_cut else []):
             if (cut := own.truncation_of(older)) is None:
@@ -255,7 +255,7 @@ def _is_beyond(newer: Branch, older: Branch) -> bool:
 
 
 def _redundant(older: Branch, newer: Branch, time: float) -> Branch | None:
-    """Return the one of two branches that does not count at a time, if either (F1, F2)."""
+    """Return the one of two branches that does not count at a time, if either."""
     timeline = newer.timeline
     if ((newer.has_directory_of(older) or timeline.is_surviving) and newer.contains(older)) \
             or newer.has_taken_place_of(older):

@@ -118,7 +118,7 @@ def _predates_truncation(branch: Branch, start: LogEnd) -> bool:
     outline = None if following is None else branch.outline(following.sequence)
     if outline is None or outline.writer_id not in start.removed_writer_ids:
         return False
-    # If the branch has removed it too, only an unreadable segment has joined it to that timeline (branches.H3).
+    # If the branch has removed it too, only an unreadable segment has joined it to that timeline.
     return not any(cut.has_removed(outline.writer_id, start.last.index + 1) for cut in branch.truncations)
 
 
@@ -128,7 +128,7 @@ def _fit(branch: Branch, start: LogEnd, sequence: int) -> Fit:
         is_behind = branch.last_index <= start.last.index if branch.last_index else branch.last < sequence
         return Fit.BEHIND if is_behind else Fit.AFTER_GAP
     if (outline := branch.outline(sequence)) is None or not start.sequence:
-        return Fit.CONTINUES        # An unreadable segment fits any neighbour (branches.H3).
+        return Fit.CONTINUES        # An unreadable segment fits any neighbour.
     if sequence == start.sequence:
         is_other = 0 != start.writer_id != outline.writer_id != 0
         return Fit.DIVERGES if is_other or _ends_earlier(branch, start) else Fit.CONTINUES
@@ -144,7 +144,7 @@ def _ends_earlier(branch: Branch, start: LogEnd) -> bool:
 
 
 def _rewritten(branch: Branch, start: LogEnd, until: int | None) -> Route | None:
-    """Return the route through a log that a starting Kudu server has rewritten under new numbers (branches.H2)."""
+    """Return the route through a log that a starting Kudu server has rewritten under new numbers."""
     route, overlap = Route(branch, start, Fit.CONTINUES), branch.find(start.last.index)
     # The backup's timestamp may be that of an earlier COMMIT_WAIT write. In a copy, it more likely is another write's.
     is_copy = "" != start.directory_id != branch.timeline.directory_id != ""

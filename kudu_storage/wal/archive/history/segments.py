@@ -1,18 +1,19 @@
 """Fetches the segments of a route, and checks that they continue the backup's own. Read-only, apart from downloads.
 
-V1  The backup's last segment is a prefix of the archived one with its number, which takes its place. Each further
-    segment has the next number, and a writer that continues the one before (wal/segment_writers.py).
-V2  The first segment that is corrupt or breaks V1 ends the continuation, with a problem that names it. A gap or
-    corruption does not affect earlier times. Another history does, because the foreign segment may be the one before.
-V3  Where the bytes cannot be compared, because Kudu has rewritten the log or the backup was opened, the archived
-    segments must have the last operation so far, with its term and timestamp. They are then replayed from after it.
-V4  No later segment confirms the last one, so the file `latest` does. It may lag, and others' archives lack it.
-V5  If the backup has all of its last segment, an archived copy that cannot be read counts as absent. After a key
-    rotation, that copy still has the old key.
-V6  Release 0.5.0 can delete a segment that it has truncated without archiving it again. The next one then repeats
-    indexes. It replaces those operations only for the times after its first one, or after a recorded truncation.
-    Raft repeats indexes too, in a later term, and what it replaces counts at no time. So a later term shows a
-    truncation only at a new writer's first plain entry.
+- The backup's last segment is a prefix of the archived one with its number, which takes its place. Each further segment
+  has the next number, and a writer that continues the one before (wal/segment_writers.py).
+- The first segment that is corrupt or does not continue the one before ends the continuation, with a problem that names
+  it. A gap or corruption does not affect earlier times. Another history does, because the foreign segment may be the
+  one before.
+- Where the bytes cannot be compared, because Kudu has rewritten the log or the backup was opened, the archived segments
+  must have the last operation so far, with its term and timestamp. They are then replayed from after it.
+- No later segment confirms the last one, so the file `latest` does. It may lag, and others' archives lack it.
+- If the backup has all of its last segment, an archived copy that cannot be read counts as absent. After a key
+  rotation, that copy still has the old key.
+- Release 0.5.0 can delete a segment that it has truncated without archiving it again. The next one then repeats
+  indexes. It replaces those operations only for the times after its first one, or after a recorded truncation. Raft
+  repeats indexes too, in a later term, and what it replaces counts at no time. So a later term shows a truncation only
+  at a new writer's first plain entry.
 """
 import contextlib
 import os
@@ -105,7 +106,7 @@ class Continuation:
 
     @property
     def is_of_one_history(self) -> bool:
-        """Whether the parts can be trusted as far as they go (V2)."""
+        """Whether the parts can be trusted as far as they go."""
         return self.problem is None or self.problem.kind != Contradiction.kind
 
 
@@ -171,7 +172,7 @@ class _Walk:
         return path
 
     def _is_unusable_duplicate(self, timeline: StoredTimeline, sequence: int) -> bool:
-        """Whether the archive cannot read a segment that the backup has whole, as after a key rotation (V5)."""
+        """Whether the archive cannot read a segment that the backup has whole, as after a key rotation."""
         own = self._before
         if own is None or own.sequence != sequence or not own.closed or self._is_opened:
             return False
@@ -186,7 +187,7 @@ class _Walk:
             return os.path.getsize(path) <= own.file_size
 
     def _pass_truncation(self, part: LogPart, segment: Segment) -> None:
-        """Raise MissingOperations if the segment follows a truncation that may be later than the time (V6)."""
+        """Raise MissingOperations if the segment follows a truncation that may be later than the time."""
         if self._before is None or (first := self._first_after_truncation(part, segment)) is None:
             return
         kept_index, timestamp = first[0] - 1, first[1]
@@ -201,7 +202,7 @@ class _Walk:
             self.result.kept_index = kept_index
 
     def _first_after_truncation(self, part: LogPart, segment: Segment) -> tuple[int, int] | None:
-        """Return the index and the timestamp of a segment's first operation if it shows a truncation (V6)."""
+        """Return the index and the timestamp of a segment's first operation if it shows a truncation."""
         is_new_writer = writer_id_of(segment.header) != self._last_writer_id
         with contextlib.suppress(*SPOILT):      # The replay reports that.
             index = first_entries(segment.path).min_replicate_index
@@ -250,7 +251,7 @@ class _Walk:
                                 f"{segment_name(self._before.sequence)}", advice=OTHER_HISTORY)
 
     def _join(self, segment: Segment, leg: Leg, timeline: StoredTimeline) -> LogPart:
-        """Return the part to which the first segment of a leg belongs (V1, V3)."""
+        """Return the part to which the first segment of a leg belongs."""
         own, before, start = self.result.parts[0], self._before, self._route.start
         if leg.overlap is not None and leg is not self._route.legs[0]:
             return LogPart([], leg.overlap.id, repeats=True)
@@ -268,7 +269,7 @@ class _Walk:
         return own
 
     def _overlapping(self, segment: Segment) -> LogPart:
-        """V3. A segment that begins after the backup's last operation was matched by its writer."""
+        """Return the part of a segment that repeats operations. One that begins later was matched by its writer."""
         last, archived = self._route.start.last, find_operation([segment.path], self._route.start.last.index)
         own = find_operation((one.path for one in reversed(self._backup.segments)), last.index)
         if archived is not None and archived != (own or (last.term, self._route.start.timestamp)):
@@ -278,7 +279,7 @@ class _Walk:
 
 
 def _verified(segment: Segment) -> EntryTally:
-    """Read all of a segment, so that its corruption does not stop the replay of earlier ones (V2)."""
+    """Read all of a segment, so that its corruption does not stop the replay of earlier ones."""
     tally, scanner = EntryTally(), segment.scanner()
     while (chunk := scanner.next_chunk()) is not None:
         tally.add(chunk)

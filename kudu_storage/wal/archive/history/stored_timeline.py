@@ -78,7 +78,7 @@ class StoredTimeline:
         # It is read before the listing, which then has that segment although the log goes on.
         self.latest = parse_latest(self._read(LATEST))
         self.runs = _runs_of(_names_in(location))
-        # It is read after the listing, so that it has the truncations before those segments (archive/owner.O2).
+        # It is read after the listing, so that it has the truncations before those segments.
         self.owner, self.choice = parse_owner(self._read(OWNER)), parse_choice(self._read(CHOSEN))
         self.promised = max(self.latest.sequence if self.latest else 0, self.owner.closed_sequence if self.owner else 0)
         self.acknowledged: Position | None = None
