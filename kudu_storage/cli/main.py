@@ -2,52 +2,70 @@
 
 Exit codes: 0 ok, 1 problem found, 2 usage, 3 unreachable. Kudu's flag spelling (`-name=value`) is accepted.
 """
-import importlib
 import io
 import os
 import signal
 import sys
+from collections.abc import Callable
+from typing import Any
 
 import click
 
 from kudu_storage.cli.flags import FlagGroup, to_gnu_spelling
 from kudu_storage.common.version import __version__
 from kudu_storage.process import own_process
+lazy from kudu_storage.cli.archive import archive
+lazy from kudu_storage.cli.backup import backup
+lazy from kudu_storage.cli.fs import fs
+lazy from kudu_storage.cli.info import info
+lazy from kudu_storage.cli.local_cluster import quickstart, test, up
+lazy from kudu_storage.cli.local_replica.command import local_replica
+lazy from kudu_storage.cli.monitoring import monitoring
+lazy from kudu_storage.cli.node import node
+lazy from kudu_storage.cli.online.cluster import cluster
+lazy from kudu_storage.cli.online.perf import perf
+lazy from kudu_storage.cli.online.privileges import privileges
+lazy from kudu_storage.cli.online.remote_replica import remote_replica
+lazy from kudu_storage.cli.online.servers import master, tserver
+lazy from kudu_storage.cli.online.table import table
+lazy from kudu_storage.cli.online.tablet import tablet
+lazy from kudu_storage.cli.pbc import pbc
+lazy from kudu_storage.cli.raft.command import raft
+lazy from kudu_storage.cli.repair import repair
+lazy from kudu_storage.cli.replay import replay
+lazy from kudu_storage.cli.scrub import scrub
+lazy from kudu_storage.cli.sql.command import sql
+lazy from kudu_storage.cli.wal import wal
 lazy from kudu_storage.errors import KuduStorageError
+lazy from kudu_storage.process.shadowing import check_consensus_is_ours
 
-# name -> (module, attribute, one-line help shown without importing the module)
-COMMANDS: dict[str, tuple[str, str, str]] = {
-    "archive": ("kudu_storage.cli.archive", "archive", "Back up, check, expire and restore embedded data."),
-    "backup": ("kudu_storage.cli.backup", "backup", "Back up an embedded log or tablets while they are written."),
-    "cluster": ("kudu_storage.cli.online.cluster", "cluster", "Check, repair, rebalance and restart a cluster."),
-    "fs": ("kudu_storage.cli.fs", "fs", "Format, check and inspect a server's file system."),
-    "info": ("kudu_storage.cli.info", "info", "Print version, build, CPU features and engines in use."),
-    "local_replica": ("kudu_storage.cli.local_replica", "local_replica",
-                      "Inspect, copy and repair a stopped server's replicas."),
-    "master": ("kudu_storage.cli.online.servers", "master", "Run a master; list, inspect and configure masters."),
-    "monitoring": ("kudu_storage.cli.monitoring", "monitoring", "Print a Grafana dashboard and Prometheus alerts."),
-    "node": ("kudu_storage.cli.node", "node", "Run, inspect, grow and recover a group of nodes."),
-    "pbc": ("kudu_storage.cli.pbc", "pbc", "Inspect protobuf container files."),
-    "perf": ("kudu_storage.cli.online.perf", "perf", "Measure a cluster's write and scan performance."),
-    "privileges": ("kudu_storage.cli.online.privileges", "privileges",
-                   "Check users' privileges, and validate a policy file."),
-    "raft": ("kudu_storage.cli.raft", "raft", "Inspect the Raft replicas of a state machine."),
-    "remote_replica": ("kudu_storage.cli.online.remote_replica", "remote_replica",
-                       "Inspect, copy and repair a running server's replicas."),
-    "repair": ("kudu_storage.cli.repair", "repair", "Repair a stopped embedded log or tablet in place."),
-    "replay": ("kudu_storage.cli.replay", "replay", "Rebuild a tablet's rows from its WAL segments."),
-    "sql": ("kudu_storage.cli.sql.command", "sql", "Query a cluster or its directories with SQL."),
-    "table": ("kudu_storage.cli.online.table", "table", "Create, alter, drop, scan, import and export tables."),
-    "tablet": ("kudu_storage.cli.online.tablet", "tablet", "Move tablet replicas and transfer leadership."),
-    "tserver": ("kudu_storage.cli.online.servers", "tserver", "Run a tablet server; list, inspect and configure them."),
-    "wal": ("kudu_storage.cli.wal", "wal", "Inspect write-ahead log (WAL) segments."),
-}
-# name -> one-line help, of commands that come by entry point (plugged.py)
-PLUGGED: dict[str, str] = {
-    "quickstart": "Run a short demo in which a cluster survives the loss of a leader.",
-    "scrub": "Verify all files of a log, of tablets, of a Raft replica or of a server.",
-    "test": "Run a cluster for Kudu's test harnesses.",
-    "up": "Run a cluster on this machine.",
+# By name: a function that imports the command, and the line of help that is shown without that import.
+COMMANDS: dict[str, tuple[Callable[[], click.Command], str]] = {
+    "archive": (lambda: archive, "Back up, check, expire and restore embedded data."),
+    "backup": (lambda: backup, "Back up an embedded log or tablets while they are written."),
+    "cluster": (lambda: cluster, "Check, repair, rebalance and restart a cluster."),
+    "fs": (lambda: fs, "Format, check and inspect a server's file system."),
+    "info": (lambda: info, "Print version, build, CPU features and engines in use."),
+    "local_replica": (lambda: local_replica, "Inspect, copy and repair a stopped server's replicas."),
+    "master": (lambda: master, "Run a master; list, inspect and configure masters."),
+    "monitoring": (lambda: monitoring, "Print a Grafana dashboard and Prometheus alerts."),
+    "node": (lambda: node, "Run, inspect, grow and recover a group of nodes."),
+    "pbc": (lambda: pbc, "Inspect protobuf container files."),
+    "perf": (lambda: perf, "Measure a cluster's write and scan performance."),
+    "privileges": (lambda: privileges, "Check users' privileges, and validate a policy file."),
+    "quickstart": (lambda: quickstart, "Run a short demo in which a cluster survives the loss of a leader."),
+    "raft": (lambda: raft, "Inspect the Raft replicas of a state machine."),
+    "remote_replica": (lambda: remote_replica, "Inspect, copy and repair a running server's replicas."),
+    "repair": (lambda: repair, "Repair a stopped embedded log or tablet in place."),
+    "replay": (lambda: replay, "Rebuild a tablet's rows from its WAL segments."),
+    "scrub": (lambda: scrub, "Verify all files of a log, of tablets, of a Raft replica or of a server."),
+    "sql": (lambda: sql, "Query a cluster or its directories with SQL."),
+    "table": (lambda: table, "Create, alter, drop, scan, import and export tables."),
+    "tablet": (lambda: tablet, "Move tablet replicas and transfer leadership."),
+    "test": (lambda: test, "Run a cluster for Kudu's test harnesses."),
+    "tserver": (lambda: tserver, "Run a tablet server; list, inspect and configure them."),
+    "up": (lambda: up, "Run a cluster on this machine."),
+    "wal": (lambda: wal, "Inspect write-ahead log (WAL) segments."),
 }
 
 
@@ -55,24 +73,22 @@ class LazyGroup(FlagGroup):
     """A group that knows its sub-commands' help texts and imports their modules only to run them."""
 
     def list_commands(self, ctx: click.Context) -> list[str]:
-        return sorted([*COMMANDS, *PLUGGED])
+        return list(COMMANDS)
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
         with own_process.importing():
-            if cmd_name in PLUGGED:
-                from kudu_storage.cli.plugged import plugged_command
-
-                return plugged_command(cmd_name)
-            if cmd_name not in COMMANDS:
-                return None
-            module, attribute, _ = COMMANDS[cmd_name]
-            command = getattr(importlib.import_module(module), attribute)
-        assert isinstance(command, click.Command)
-        return command
+            return COMMANDS[cmd_name][0]() if cmd_name in COMMANDS else None
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         with formatter.section("Commands"):
-            formatter.write_dl([(name, PLUGGED.get(name) or COMMANDS[name][2]) for name in self.list_commands(ctx)])
+            formatter.write_dl([(name, text) for name, (_, text) in COMMANDS.items()])
+
+    def invoke(self, ctx: click.Context) -> Any:
+        try:
+            return super().invoke(ctx)
+        except (AttributeError, ImportError):
+            check_consensus_is_ours()
+            raise
 
 
 def _version_format() -> str:

@@ -9,6 +9,8 @@ from kudu_storage.cli.units import Seconds
 lazy from kudu_storage.fs.ownership import check_owner
 lazy from kudu_storage.fs.roots import ServerRoots, server_roots, single_root
 
+MISSING_FILE_ADVICE = "copy the file from another replica, or specify its directory with --fs_metadata_dir"
+
 
 def with_roots[Command: Callable[..., Any]](command: Command) -> Command:
     """Add the options and the argument that say where the server's directories are."""

@@ -7,7 +7,7 @@ from kudu_storage.errors import PackageShadowed
 
 
 def check_consensus_is_ours() -> None:
-    """Raise PackageShadowed now, where a lazy import from another package of that name would fail later."""
+    """Raise PackageShadowed if `import consensus` finds another package, which explains why an import has failed."""
     if (found := find_spec("consensus")) is None:
         return
     place = next(iter(found.submodule_search_locations or ()), found.origin or "")

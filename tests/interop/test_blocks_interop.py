@@ -14,7 +14,7 @@ from support.real_kudu import oracle
 
 from kudu_storage.cli.flags import to_gnu_spelling
 from kudu_storage.cli.fs import fs
-from kudu_storage.cli.local_replica import local_replica
+from kudu_storage.cli.local_replica.command import local_replica
 from kudu_storage.errors import DirectoryLocked
 from kudu_storage.fs.blocks import BlockOptions, open_block_manager
 

@@ -14,7 +14,7 @@ from support.files.containers import CMETA, SUPERBLOCK, container, old_container
 from support.fixtures import NO_RECORDINGS, fixtures_root
 from support.real_kudu import oracle
 
-from kudu_storage.cli.local_replica import local_replica
+from kudu_storage.cli.local_replica.command import local_replica
 from kudu_storage.errors import KuduStorageError
 from kudu_storage.fs.consensus_metadata import TYPE as CMETA_TYPE
 from kudu_storage.fs.consensus_metadata import read_consensus_metadata, write_consensus_metadata

@@ -9,7 +9,7 @@ from pathlib import Path
 from support.real_kudu import oracle
 from support.replicas.replica_group import Group
 
-from kudu_servers.commands.raft_survivor import Survivor
+from consensus.replica.survivor import Survivor
 
 
 def write(directory: Path) -> tuple[str, str]:

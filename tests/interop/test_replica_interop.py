@@ -11,7 +11,7 @@ from support.files import stopped
 from support.real_kudu import oracle
 
 from kudu_storage.cli.fs import fs
-from kudu_storage.cli.local_replica import local_replica
+from kudu_storage.cli.local_replica.command import local_replica
 from kudu_storage.fs.block_references import live_references
 from kudu_storage.fs.superblock import read_superblock
 

@@ -40,7 +40,7 @@ ARROWS = {
         "admin": "_native background table rpc client",
         "backup": "_native background table fs changes client admin",
         "cli": "_native background table query row_files fs wal tablet replay local_replica embedded directories "
-               "archive changes rpc keys client admin backup",
+               "archive changes rpc keys client admin backup scrub",
     },
     "consensus": {
         "raft": "",
@@ -60,7 +60,6 @@ ARROWS = {
         "master": "security tablet_copy tablet_replica base tablet_manager pages",
         "local": "base master tserver",
         "node": "tablet_replica base tablet_manager tserver master",
-        "commands": "tablet_copy base tablet_manager tserver master local node",
     },
 }
 STORAGE_FOR_CONSENSUS = {*OPEN_TO_ALL, "_native", "background", "fs", "wal", "scrub", "rpc"}
@@ -162,9 +161,15 @@ def test_each_imported_module_exists_under_that_name() -> None:
     require_none((module, name) for module, name in imports_within() if name not in MODULES)
 
 
+def height_of(module: str) -> int:
+    """The commands sit on top of the three packages."""
+    is_command = module == "kudu_storage.__main__" or place_of(module) == ("kudu_storage", "cli")
+    return len(PACKAGES) if is_command else PACKAGES.index(place_of(module)[0])
+
+
 def test_the_three_packages_import_one_way() -> None:
     require_none((module, name) for module, name in imports_within()
-                 if PACKAGES.index(place_of(name)[0]) > PACKAGES.index(place_of(module)[0]))
+                 if height_of(name) > height_of(module))
 
 
 def test_no_stub_leads_upwards() -> None:
@@ -182,9 +187,7 @@ def test_consensus_imports_only_storage_and_rpc() -> None:
 def test_servers_import_neither_the_embedded_tablet_nor_the_replica_library() -> None:
     require_none((module, name) for module, name in imports_within("kudu_servers")
                  if place_of(name) in {("kudu_storage", "embedded"), ("consensus", "replica")}
-                 and module != "kudu_servers.node.adoption"
-                 and module not in {f"kudu_servers.commands.{name}"
-                                    for name in ("raft_group", "raft_recover", "raft_survivor", "raft_trail", "scrub")})
+                 and module != "kudu_servers.node.adoption")
 
 
 def follows_an_arrow(module: str, name: str) -> bool:
@@ -224,7 +227,8 @@ def test_no_module_imports_what_imports_it() -> None:
 def test_no_package_imports_what_imports_it() -> None:
     """What a package shares with the modules of its parent belongs in a sibling package."""
     def directory_of(path: Path) -> str:
-        return name_of(path if path.parent.parent == ROOT else path.parent)
+        is_on_top = path.parent.parent == ROOT or module_of(path) == "kudu_storage.cli.main"
+        return name_of(path if is_on_top else path.parent)
 
     graph: dict[str, set[str]] = defaultdict(set)
     for path in SOURCES:

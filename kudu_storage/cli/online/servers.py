@@ -15,9 +15,10 @@ from kudu_storage.cli.online.connection import (
 )
 from kudu_storage.cli.online.masters import add_master, authz_cache, remove_master
 from kudu_storage.cli.online.rebalance import decommission
+from kudu_storage.cli.online.run_server import run_master, run_tserver
 from kudu_storage.cli.online.server_flags import SET_FLAG_PARAMETERS, set_flag_of_masters, set_flag_of_tablet_servers
 from kudu_storage.cli.online.server_states import state_group, unregister_command
-from kudu_storage.cli.plugged import PluggedGroup
+from kudu_storage.cli.online.unsafe_rebuild import unsafe_rebuild
 from kudu_storage.cli.table import FORMATS
 lazy from kudu_storage.admin.single_server import GENERIC, SingleServer
 lazy from kudu_storage.cli.json_text import json_text
@@ -37,11 +38,7 @@ lazy from kudu_storage.errors import InvalidArgument
 lazy from kudu_storage.protos.text import debug_string, plain_dict
 
 
-class ServerGroup(OnlineGroup, PluggedGroup):
-    """The commands that query servers, plus the plugged-in command that runs one."""
-
-
-@click.group("tserver", cls=ServerGroup)
+@click.group("tserver", cls=OnlineGroup)
 def tserver() -> None:
     """Run, list, inspect and configure tablet servers.
 
@@ -49,7 +46,7 @@ def tserver() -> None:
     """
 
 
-@click.group("master", cls=ServerGroup)
+@click.group("master", cls=OnlineGroup)
 def master() -> None:
     """Run, list, inspect and configure masters.
 
@@ -57,9 +54,9 @@ def master() -> None:
     """
 
 
-for added in (decommission, state_group, unregister_command, set_flag_of_tablet_servers):
+for added in (decommission, run_tserver, state_group, unregister_command, set_flag_of_tablet_servers):
     tserver.add_command(added)
-for added in (add_master, authz_cache, remove_master, set_flag_of_masters):
+for added in (add_master, authz_cache, remove_master, run_master, set_flag_of_masters, unsafe_rebuild):
     master.add_command(added)
 
 

@@ -3,7 +3,6 @@ from __future__ import annotations
 
 import fcntl
 import functools
-import importlib.metadata
 import itertools
 import os
 import platform
@@ -16,7 +15,6 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import rsa
 
 from kudu_servers.base import lifecycle, memory
-from kudu_storage.cli.plugged import ENTRY_POINTS
 from kudu_storage.local_replica.replicated import _log_applier
 from kudu_storage.process import machine_cores
 from kudu_storage.tablet.scans import served_scan
@@ -63,9 +61,6 @@ def install() -> None:
     _log_applier.RESIDENT_BYTES_MAX = 1     # likewise
     os.statvfs, fcntl.flock = _statvfs, _flock
     platform.node = socket.gethostname
-    # Each command looks its entry point up, which reads a file of every package that is installed.
-    commands = importlib.metadata.entry_points(group=ENTRY_POINTS)
-    importlib.metadata.entry_points = commands.select
     # Generating and validating an RSA key takes as much CPU time as a minute of the whole cluster.
     keys = [_rsa_key(*primes) for primes in itertools.combinations(_PRIMES, 2)]
     rsa.generate_private_key = lambda *_: random.choice(keys)

@@ -9,7 +9,7 @@ from click.testing import CliRunner, Result
 from support.files.containers import REPLAY
 from support.files.truth import copy_replica
 
-from kudu_storage.cli.local_replica import local_replica
+from kudu_storage.cli.local_replica.command import local_replica
 from kudu_storage.errors import BadChecksum, NotFound
 from kudu_storage.fs.instance import Instance, write_instance
 

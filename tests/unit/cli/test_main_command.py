@@ -1,7 +1,6 @@
 """The command as a process: what it imports, what it prints, which code it exits with."""
 from __future__ import annotations
 
-import importlib
 import json
 import os
 import subprocess
@@ -42,6 +41,10 @@ def test_importing_the_package_imports_nothing_heavy() -> None:
     assert heavy(modules_after("import kudu_storage, consensus")) == set()
 
 
+def module_of(command: str) -> str:
+    return COMMANDS[command][0]().callback.__module__
+
+
 @pytest.mark.parametrize("arguments", [["--help"], ["--version"], ["-h"]])
 def test_help_imports_nothing_heavy_and_no_command(arguments: list[str]) -> None:
     loaded = modules_after(f"""
@@ -50,7 +53,7 @@ try: main({arguments!r})
 except SystemExit as end: assert end.code == 0""")
     assert "kudu_storage.cli.main" in loaded
     assert heavy(loaded) == set()
-    assert not loaded & {module for module, _, _ in COMMANDS.values()}
+    assert not loaded & set(map(module_of, COMMANDS))
 
 
 @pytest.mark.parametrize("command", ["info", "local_replica", "pbc", "wal"])
@@ -59,16 +62,15 @@ def test_help_of_one_command_imports_that_one_alone(command: str) -> None:
 from kudu_storage.cli.main import main
 try: main([{command!r}, '--help'])
 except SystemExit as end: assert end.code == 0""")
-    assert loaded & {module for module, _, _ in COMMANDS.values()} == {COMMANDS[command][0]}
+    assert loaded & set(map(module_of, COMMANDS)) == {module_of(command)}
     assert heavy(loaded) == set()
 
 
 @pytest.mark.sampled
 @pytest.mark.parametrize("name", COMMANDS)
 def test_every_command_in_the_table_is_there(name: str) -> None:
-    module, attribute, text = COMMANDS[name]
-    found = getattr(importlib.import_module(module), attribute)
-    assert isinstance(found, click.Command) and found.name == name
+    command, text = COMMANDS[name]
+    assert isinstance(command(), click.Command) and command().name == name
     assert text in run("--help").stdout
 
 

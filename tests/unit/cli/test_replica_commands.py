@@ -10,7 +10,7 @@ from support.commands import refusal, succeeds
 from support.files import stopped
 
 from kudu_storage import Tablet, schema_of
-from kudu_storage.cli.local_replica import local_replica
+from kudu_storage.cli.local_replica.command import local_replica
 from kudu_storage.cli.replay import replay
 from kudu_storage.errors import NotFound
 

@@ -15,7 +15,7 @@ from support.wal.stored_faults import drop_manifests
 
 import kudu_storage.client as kudu
 from kudu_storage import Tablet
-from kudu_storage.cli.local_replica import local_replica
+from kudu_storage.cli.local_replica.command import local_replica
 from kudu_storage.errors import InvalidArgument, NotFound
 from kudu_storage.replay.comparison import compare_replicas
 from kudu_storage.schema.row_codec import RowOp

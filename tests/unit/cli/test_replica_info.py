@@ -11,7 +11,7 @@ from click.testing import CliRunner, Result
 from support.files import stopped
 from support.files.containers import REPLAY
 
-from kudu_storage.cli.local_replica import local_replica
+from kudu_storage.cli.local_replica.command import local_replica
 from kudu_storage.common.hybrid_time import from_micros, to_micros
 from kudu_storage.errors import NotFound
 from kudu_storage.fs.blocks import open_block_manager

@@ -14,7 +14,7 @@ from support.sharing import people_schema
 from support.wal.crafted_log import KEY_AND_TEXT, CraftedLog, int64
 
 from kudu_storage import Tablet, rebuild
-from kudu_storage.cli.local_replica import export
+from kudu_storage.cli.local_replica.command import export
 from kudu_storage.cli.replay import replay as command
 from kudu_storage.common.hybrid_time import from_micros, time_text
 from kudu_storage.errors import InvalidArgument

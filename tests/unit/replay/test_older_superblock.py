@@ -10,10 +10,10 @@ from support.effort import tries
 from support.models.recovery_model import Life, rows_in
 from support.waiting import wait_until
 
-from kudu_servers.commands.scrub import scrub
 from kudu_storage import Tablet, backup_directory, rebuild, schema_of
 from kudu_storage._native.base.disk import Disk
 from kudu_storage.cli.replay import replay as command
+from kudu_storage.cli.scrub import scrub
 from kudu_storage.errors import Contradiction, CorruptionError, OutdatedSuperblock, ViewOutdated
 from kudu_storage.fs.blocks import open_block_manager
 from kudu_storage.fs.files.layout import find_tablets

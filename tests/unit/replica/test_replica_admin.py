@@ -319,7 +319,7 @@ async def test_a_restored_state_refuses_code_that_is_older_than_its_operations(t
 async def test_a_restore_as_root_into_the_directory_of_a_service_warns(tmp_path, monkeypatch):
     backup, owners = await backed_up(tmp_path), {tmp_path / "service": 4242}
     monkeypatch.setattr(os, "geteuid", lambda: 0)
-    monkeypatch.setattr("kudu_servers.commands.raft_group.intended_owner", lambda path: owners.get(path, 0))
+    monkeypatch.setattr("kudu_storage.cli.raft.command.intended_owner", lambda path: owners.get(path, 0))
     for name in "service", "own":
         done = run_ours("raft", "restore", backup.path, str(tmp_path / name / "raft"), "--member", "a")
         assert not done.returncode and ("chown -R 4242" in done.stderr) == (name == "service")

@@ -13,10 +13,10 @@ from support.replicas.operated_group import InMemory, Operated, healthy
 from support.waiting import in_loop, until
 
 import consensus
+from consensus.replica import survivor as raft_survivor
 from consensus.replica.capture import Capture
 from consensus.replica.fencing import term_after_loss
 from consensus.transport.krpc import KrpcTransport
-from kudu_servers.commands import raft_survivor
 from kudu_storage.errors import CorruptionError, DiskError, InvalidArgument, Timeout
 
 pytestmark = pytest.mark.simulated

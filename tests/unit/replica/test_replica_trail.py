@@ -21,7 +21,7 @@ from consensus import MemoryNetwork, RaftReplica
 from consensus.raft.effects import Role, RoleChanged
 from consensus.replica import trail as module
 from consensus.replica.trail import TrailFile, read_trail
-from kudu_servers.commands.raft_trail import find_trails
+from kudu_storage.cli.raft.trail import find_trails
 from kudu_storage.errors import DiskError, InvalidArgument, NotFound
 
 pytestmark = pytest.mark.simulated

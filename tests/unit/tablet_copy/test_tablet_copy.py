@@ -4,9 +4,7 @@ from __future__ import annotations
 import asyncio
 import random
 import threading
-import tomllib
 from collections.abc import Callable
-from importlib.metadata import EntryPoint, EntryPoints
 from pathlib import Path
 from typing import Any
 
@@ -18,14 +16,13 @@ from support.waiting import until
 
 from consensus.transport.codes import CopyDenial
 from consensus.transport.ports import CopyRequest
-from kudu_servers.commands.tablet_copy import copy_from_remote
 from kudu_servers.tablet_copy import CopyOptions, CopyReport, FolderCopier, SourceOptions, copy_tablet, service
 from kudu_servers.tablet_copy.client import CopyProgress
 from kudu_servers.tablet_copy.local import copy_local_tablet
 from kudu_servers.tablet_copy.remote import Patience, RemoteSource
 from kudu_storage import Log, Tablet
-from kudu_storage.cli import plugged
-from kudu_storage.cli.local_replica import local_replica
+from kudu_storage.cli.local_replica.command import local_replica
+from kudu_storage.cli.local_replica.copy import copy_from_remote
 from kudu_storage.common.tablet_files import block, segment
 from kudu_storage.errors import (
     ConnectionLost,
@@ -634,10 +631,7 @@ def test_the_commands_copy_a_tablet_and_make_it_a_replica_of_its_own(tmp_path: P
     assert isinstance(twice.exception, InvalidArgument)
 
 
-def test_commands_are_plugged_in_by_entry_point(monkeypatch: pytest.MonkeyPatch) -> None:
-    declared = tomllib.loads((Path(__file__).parents[3] / "pyproject.toml").read_text())["project"]["entry-points"]
-    points = [EntryPoint(name, value, plugged.ENTRY_POINTS) for name, value in declared[plugged.ENTRY_POINTS].items()]
-    monkeypatch.setattr(plugged, "entry_points", EntryPoints(points).select)
+def test_the_copy_commands_belong_to_local_replica() -> None:
     shown = CliRunner().invoke(local_replica, ["--help"]).stdout
     assert "copy_from_remote" in shown and "dump" in shown
     assert CliRunner().invoke(local_replica, ["copy_from_remote", "--help"]).exit_code == 0

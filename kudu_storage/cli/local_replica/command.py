@@ -1,7 +1,7 @@
 """`kudu-storage local_replica ...`: commands that inspect the replicas of a stopped server.
 
-Directories are given by the real tool's flags, or by one DIR after the other arguments. Of the commands here, only
-`cmeta rewrite_raft_config` writes. Exit codes: 0 for success, 1 if a problem was found, 2 for usage errors.
+Directories are given by the real tool's flags, or by one DIR after the other arguments. The commands in this file only
+read. Exit codes: 0 for success, 1 if a problem was found, 2 for usage errors.
 """
 import sys
 from pathlib import Path
@@ -12,26 +12,25 @@ lazy from itertools import islice
 
 import click
 
-from kudu_storage.cli.compare import compare
 from kudu_storage.cli.file_rows import read_options, show_reading, with_read_options
-from kudu_storage.cli.flags import FlagCommand
+from kudu_storage.cli.flags import FlagCommand, FlagGroup
 from kudu_storage.cli.hybrid_time import HybridTime
-from kudu_storage.cli.plugged import PluggedGroup
-from kudu_storage.cli.roots import find_roots, with_history_age, with_root_flags, with_roots
+from kudu_storage.cli.local_replica.cmeta import cmeta
+from kudu_storage.cli.local_replica.compare import compare
+from kudu_storage.cli.local_replica.copy import copy_from_local, copy_from_remote
+from kudu_storage.cli.local_replica.delete import delete
+from kudu_storage.cli.roots import MISSING_FILE_ADVICE, find_roots, with_history_age, with_roots
 from kudu_storage.cli.row_files import row_file, with_csv_options, with_strings_as_binary
 from kudu_storage.cli.table import FORMATS
 lazy from kudu_storage.cli.block_lists import SIZE_HEADERS, block_ids_text, size_rows
+lazy from kudu_storage.cli.local_replica.replica_info import info_json, info_lines
+lazy from kudu_storage.cli.local_replica.rowset_dump import key_lines, row_lines
 lazy from kudu_storage.cli.output import ByteExactOutput
-lazy from kudu_storage.cli.replica_info import info_json, info_lines
-lazy from kudu_storage.cli.rowset_dump import key_lines, row_lines
 lazy from kudu_storage.cli.table import table_text
-lazy from kudu_storage.common.addresses import split_host_port
 lazy from kudu_storage.embedded.backends.which_tablet import choose
 lazy from kudu_storage.errors import InvalidArgument, KuduStorageError, NotFound
 lazy from kudu_storage.fs.blocks import BlockManager, open_block_manager
-lazy from kudu_storage.fs.consensus_metadata import Peer, read_consensus_metadata, rewrite_config
-lazy from kudu_storage.fs.file_system import locked
-lazy from kudu_storage.fs.files.layout import TabletFiles, is_tablet_id
+lazy from kudu_storage.fs.files.layout import TabletFiles
 lazy from kudu_storage.fs.files.presence import is_dir
 lazy from kudu_storage.fs.superblock import Superblock, read_superblock
 lazy from kudu_storage.protos.text import debug_string
@@ -41,10 +40,8 @@ lazy from kudu_storage.schema.cell_text import schema_text
 lazy from kudu_storage.tablet.stores.disk_rowset import DiskRowSet
 lazy from kudu_storage.wal.tools.log_dump import dump_log
 
-_MISSING = "copy the file from another replica, or specify its directory with --fs_metadata_dir"
 
-
-@click.group("local_replica", cls=PluggedGroup)
+@click.group("local_replica", cls=FlagGroup)
 def local_replica() -> None:
     """Inspect, copy and repair the tablet replicas in a stopped server's directories."""
 
@@ -272,7 +269,8 @@ def check_rows(file: Path, directory: str | None, fs_wal_dir: str, fs_data_dirs:
 
 def _superblock_of(files: TabletFiles) -> Superblock:
     if files.superblock_path is None:
-        raise NotFound(f"tablet {files.tablet_id} has no tablet-meta file", path=str(files.wal_dir), advice=_MISSING)
+        raise NotFound(f"tablet {files.tablet_id} has no tablet-meta file", path=str(files.wal_dir),
+                       advice=MISSING_FILE_ADVICE)
     return read_superblock(files.superblock_path)
 
 
@@ -293,59 +291,5 @@ def data_size(tablet_id_pattern: str, directory: str | None, fs_wal_dir: str, fs
 # The real tool has it in the first place; beside the other summaries people look for it in the second.
 local_replica.add_command(data_size)
 dump.add_command(data_size)
-local_replica.add_command(compare)
-
-
-@local_replica.group(cls=PluggedGroup)
-def cmeta() -> None:
-    """Inspect a replica's consensus metadata, or rewrite it."""
-
-
-@cmeta.command("print_replica_uuids")
-@click.argument("tablets", metavar="TABLET[,TABLET...]")
-@with_roots
-def print_replica_uuids(tablets: str, directory: str | None, fs_wal_dir: str, fs_data_dirs: str,
-                        fs_metadata_dir: str) -> None:
-    """Print the UUIDs of all peers in the committed Raft configuration of each TABLET."""
-    wanted = [tablet for tablet in tablets.split(",") if tablet]
-    if not wanted:
-        raise click.UsageError("no tablet was specified")
-    roots = find_roots(directory, fs_wal_dir, fs_data_dirs, fs_metadata_dir)
-    for tablet in wanted:
-        files = roots.tablet(tablet)
-        if files.cmeta_path is None:
-            raise NotFound(f"tablet {tablet} has no consensus-meta file", path=str(files.wal_dir), advice=_MISSING)
-        peers = read_consensus_metadata(files.cmeta_path).peers
-        click.echo(f"tablet: {tablet}, peers: {' '.join(peer.uuid for peer in peers)}")
-
-
-@cmeta.command("rewrite_raft_config")
-@click.argument("tablet")
-@click.argument("peers", metavar="UUID:HOST:PORT...", nargs=-1, required=True)
-@with_root_flags
-def rewrite_raft_config(tablet: str, peers: tuple[str, ...], fs_wal_dir: str, fs_data_dirs: str,
-                        fs_metadata_dir: str) -> None:
-    """Rewrite the Raft configuration of a TABLET's local replica, with the given servers as voters.
-
-    The other replicas are not consulted. A backup of the old consensus metadata is kept beside the new file.
-    """
-    voters = [parse_voter(peer) for peer in peers]
-    roots = find_roots(None, fs_wal_dir, fs_data_dirs, fs_metadata_dir, to_write=True)
-    files = roots.tablet(tablet)
-    if files.cmeta_path is None:
-        raise NotFound(f"tablet {tablet} has no consensus-meta file", path=str(files.wal_dir), advice=_MISSING)
-    with locked(roots):
-        click.echo(f"the previous configuration is in {rewrite_config(files.cmeta_path, voters, keep_old=True)}")
-
-
-def parse_voter(text: str) -> Peer:
-    """Parse UUID:HOST:PORT. Raises click.BadParameter."""
-    uuid, _, address = text.partition(":")
-    problem = f"{text!r} is not of the form UUID:HOST:PORT"
-    try:
-        host, port = split_host_port(address)
-    except InvalidArgument as error:
-        raise click.BadParameter(problem) from error
-    if not is_tablet_id(uuid) or port is None:
-        raise click.BadParameter(problem)
-    return Peer(uuid, "VOTER", host, port)
+for added in (cmeta, compare, copy_from_local, copy_from_remote, delete):
+    local_replica.add_command(added)

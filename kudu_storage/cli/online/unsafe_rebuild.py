@@ -1,4 +1,4 @@
-"""The command `kudu-storage master unsafe_rebuild`, registered through an entry point."""
+"""The command `kudu-storage master unsafe_rebuild`."""
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import NamedTuple
 lazy import asyncio

@@ -1,4 +1,4 @@
-"""The commands `kudu-storage local_replica copy_from_remote` and `copy_from_local`, registered as entry points."""
+"""The commands `kudu-storage local_replica copy_from_remote` and `copy_from_local`."""
 from collections.abc import Callable, Coroutine
 from functools import partial
 from typing import Any, Final

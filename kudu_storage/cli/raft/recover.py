@@ -13,7 +13,7 @@ lazy import consensus
 lazy from consensus.client.background import run_blocking
 lazy from consensus.client.reports import Views, error_text
 lazy from consensus.raft.quorum import majority_size
-lazy from kudu_servers.commands.raft_survivor import Survivor
+lazy from consensus.replica.survivor import Survivor
 lazy from kudu_storage.common.arguments import directory as checked
 lazy from kudu_storage.common.hybrid_time import time_text
 lazy from kudu_storage.errors import AuthenticationRefused, NotFound

@@ -1,4 +1,4 @@
-"""The commands `kudu-storage up`, `quickstart` and `test mini_cluster`, registered through entry points."""
+"""The commands `kudu-storage up`, `quickstart` and `test mini_cluster`."""
 import contextlib
 import signal
 import sys

@@ -10,8 +10,10 @@ lazy from pathlib import Path
 
 import click
 
-from kudu_storage.cli.flags import FlagCommand
+from kudu_storage.cli.flags import FlagGroup
 from kudu_storage.cli.keys import provider_options, take_provider, warn_if_default
+from kudu_storage.cli.raft.recover import recover
+from kudu_storage.cli.raft.trail import trail
 from kudu_storage.cli.table import human_bytes, table_text
 from kudu_storage.cli.tls_options import take_tls, with_tls
 from kudu_storage.cli.units import FractionalSeconds
@@ -29,6 +31,11 @@ _MEMBERS_HELP: Final = """
     MEMBERS lists one or more members of the group, as in a=db-1:9001,b=db-2:9001.
     """
 _json_option: Final = click.option("--json", "as_json", is_flag=True, help="Print JSON.")
+
+
+@click.group(cls=FlagGroup, commands=[recover, trail])
+def raft() -> None:
+    """Operate and inspect a replicated state machine (consensus.RaftReplica)."""
 
 
 def _member_of(text: str) -> tuple[str, str]:
@@ -49,7 +56,7 @@ def _command(name: str, timeout_s: float) -> Callable[[Callable[..., None]], cli
             with consensus.connect(dict(listed), group=group, tls=take_tls(arguments)) as client:
                 function(client, **arguments)
 
-        command = click.command(name, cls=FlagCommand, help=f"{function.__doc__}".rstrip() + _MEMBERS_HELP)(run)
+        command = raft.command(name, help=f"{function.__doc__}".rstrip() + _MEMBERS_HELP)(run)
         command.params.insert(0, click.Argument(["members"]))
         command.params += [
             click.Option(["--group"], default="default", show_default=True, metavar="NAME", help="Name of the group."),
@@ -162,7 +169,7 @@ def backup(client: ReplicaClient, timeout: float, out: str, member: str | None, 
                f"{found.path}")
 
 
-@click.command("restore", cls=FlagCommand)
+@raft.command()
 @click.argument("backup", type=click.Path(exists=True, file_okay=False))
 @click.argument("directory", metavar="DIR")
 @click.option("--member", metavar="NAME", required=True, help="Name of the member that will use DIR.")

@@ -1,4 +1,4 @@
-"""The command `kudu-storage raft trail`, registered through an entry point. It only parses options and prints."""
+"""The command `kudu-storage raft trail`. It only parses options and prints."""
 import os
 
 import click

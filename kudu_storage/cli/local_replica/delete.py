@@ -1,4 +1,4 @@
-"""The command `kudu-storage local_replica delete`, registered through an entry point."""
+"""The command `kudu-storage local_replica delete`."""
 import contextlib
 from collections.abc import Iterator, Sequence
 

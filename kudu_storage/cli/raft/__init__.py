@@ -1,0 +1,1 @@
+"""`kudu-storage raft`: commands for the replicas of a state machine."""
