@@ -13,10 +13,10 @@ from kudu_storage.client.schema import ColumnSpec, KuduType
 from kudu_storage.errors import KuduInvalidArgument, KuduNotFound, KuduNotSupported
 from kudu_storage.protos import pb
 from kudu_storage.schema.declarations import new_comment
-from kudu_storage.schema.partial_row import PartialRow, Record
 from kudu_storage.schema.raw_cells import default_cell_of
+from kudu_storage.schema.records import Record
 from kudu_storage.schema.rules import COMPRESSIONS, ENCODINGS
-from kudu_storage.schema.schema import AUTO_INCREMENTING_NAME, ColumnSchema
+from kudu_storage.schema.schema import AUTO_INCREMENTING_NAME, ColumnSchema, PartialRow
 from kudu_storage.table.wire_conditions import VERSION_COLUMN
 lazy from kudu_storage.client.table import Table
 

@@ -47,8 +47,7 @@ from kudu_storage.process.process_end import Finalizer, is_clean_exit
 from kudu_storage.process.weak_members import WeakMembers
 from kudu_storage.protos import pb
 from kudu_storage.rpc.certificate_files import Tls
-from kudu_storage.schema.partial_row import PartialRow
-from kudu_storage.schema.schema import Schema
+from kudu_storage.schema.schema import PartialRow, Schema
 from kudu_storage.table.predicates import Predicate
 lazy from kudu_storage.client.sql_catalog import WritableClusterCatalog
 lazy from kudu_storage.query.connection import Database, SqlConnection

@@ -20,12 +20,11 @@ from kudu_storage.errors import InvalidArgument, KuduNotAuthorized, KuduTimedOut
 from kudu_storage.schema.cell_text import type_name
 from kudu_storage.schema.declarations import position_of_field
 from kudu_storage.schema.origins import Changes
-from kudu_storage.schema.partial_row import PartialRow
 from kudu_storage.schema.raw_cells import cell_of
 from kudu_storage.schema.records import prepared, unrecorded_classes
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.row_values import UNSET, Leniency, cell_value
-from kudu_storage.schema.schema import ColumnSchema, Schema
+from kudu_storage.schema.schema import ColumnSchema, PartialRow, Schema
 from kudu_storage.table import predicates
 from kudu_storage.table.key_ranges import KeyRanges, WantedRange
 from kudu_storage.table.missing_columns import Columns, missing_columns

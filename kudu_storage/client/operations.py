@@ -3,9 +3,9 @@ from collections.abc import Mapping
 from typing import Any, ClassVar, Final
 
 from kudu_storage.schema.origins import Changes
-from kudu_storage.schema.partial_row import PartialRow, Record
-from kudu_storage.schema.records import prepared, unrecorded_classes
+from kudu_storage.schema.records import Record, prepared, unrecorded_classes
 from kudu_storage.schema.row_codec import RowOp
+from kudu_storage.schema.schema import PartialRow
 from kudu_storage.table.conditions import expectation
 lazy from kudu_storage.client.table import Table
 

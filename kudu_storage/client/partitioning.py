@@ -7,9 +7,9 @@ from typing import Any, Final, Self
 
 from kudu_storage.client.cluster.partitioning import HashLevel, KeyRange, Partitions, Row
 from kudu_storage.errors import KuduInvalidArgument
-from kudu_storage.schema.partial_row import BoundRow, PartialRow, Record
+from kudu_storage.schema.records import Record
 from kudu_storage.schema.row_values import UNSET, Leniency
-from kudu_storage.schema.schema import Schema
+from kudu_storage.schema.schema import BoundRow, PartialRow, Schema
 
 EXCLUSIVE_BOUND, INCLUSIVE_BOUND = 0, 1
 _BOUNDS: Final = {"exclusive": EXCLUSIVE_BOUND, "inclusive": INCLUSIVE_BOUND}

@@ -44,10 +44,10 @@ from kudu_storage.process.weak_members import WeakMembers
 from kudu_storage.schema.declarations import position_of_field
 from kudu_storage.schema.keys import encoded_key_of
 from kudu_storage.schema.origins import Source
-from kudu_storage.schema.partial_row import BoundRow, PartialRow, Record
 from kudu_storage.schema.plain_values import NO_ZONE, ZONE_ADVICE, is_local_time_utc
+from kudu_storage.schema.records import Record
 from kudu_storage.schema.row_values import Leniency
-from kudu_storage.schema.schema import Schema
+from kudu_storage.schema.schema import BoundRow, PartialRow, Schema
 from kudu_storage.table.methods import ScanReads
 from kudu_storage.table.predicates import Predicates, predicates_in
 from kudu_storage.table.result import DtypeBackend, ScanResult, pandas_frame

@@ -15,7 +15,7 @@ from kudu_storage.client.tokens import ScanTokenBuilder
 from kudu_storage.common.hybrid_time import hybrid_time_of
 from kudu_storage.common.times import Duration
 from kudu_storage.query.scannable import Scannable
-from kudu_storage.schema.partial_row import Record
+from kudu_storage.schema.records import Record
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.row_values import Leniency
 from kudu_storage.table.key_ranges import WantedRange

@@ -19,8 +19,9 @@ from kudu_storage.client.locations import TokenTablet
 from kudu_storage.client.scanner import Scanner, ScanSettings
 from kudu_storage.errors import KuduNotSupported
 from kudu_storage.protos import pb
-from kudu_storage.schema.partial_row import PartialRow, Record
 from kudu_storage.schema.partition import Partition
+from kudu_storage.schema.records import Record
+from kudu_storage.schema.schema import PartialRow
 from kudu_storage.table.partition_pruner import Pruner
 lazy from kudu_storage.client import aio
 lazy from kudu_storage.client.client import Client

@@ -11,9 +11,9 @@ from typing import Any, Final
 
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.schema.cell_rules import MISFITS, PYTHON_TYPES
+from kudu_storage.schema.columns import ColumnSchema
 from kudu_storage.schema.plain_values import check_recorded, plain_value_for
 from kudu_storage.schema.raw_cells import cell_of
-lazy from kudu_storage.schema.schema import ColumnSchema
 
 _DOWNWARDS: Final = Context(prec=200, rounding=ROUND_FLOOR)
 

@@ -23,6 +23,7 @@ from uuid import UUID
 
 from kudu_storage.common.caller_warnings import warn_caller
 from kudu_storage.errors import InvalidArgument, OutOfRange, WrongType
+from kudu_storage.schema.columns import ColumnSchema
 from kudu_storage.schema.declarations import NAIVE_TIMES, recorded
 from kudu_storage.schema.plain_values import (
     LOSES_DIGITS,
@@ -34,7 +35,6 @@ from kudu_storage.schema.plain_values import (
     is_nan,
     plain_value_for,
 )
-lazy from kudu_storage.schema.schema import ColumnSchema
 
 # The years 1 to 9999, counted from 1970. They are the range of Python's times, and of Kudu's DATE.
 DAYS: Final = range(-719_162, 2_932_897)

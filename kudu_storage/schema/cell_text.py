@@ -17,7 +17,7 @@ from decimal import Decimal
 from typing import Final
 
 from kudu_storage.errors import BadFormat
-lazy from kudu_storage.schema.schema import ColumnSchema, Schema
+from kudu_storage.schema.columns import ColumnList, ColumnSchema
 
 PythonValue = int | bool | float | str | bytes | Decimal | None
 
@@ -132,7 +132,7 @@ def type_name(column: ColumnSchema) -> str:
     return "decimal" if column.type.is_decimal else column.type.name.lower()
 
 
-def row_text(schema: Schema, cells: Mapping[int, bytes | None], column_count: int | None = None) -> str:
+def row_text(schema: ColumnList, cells: Mapping[int, bytes | None], column_count: int | None = None) -> str:
     """The first columns of a row as Kudu prints rows: `(int32 id=1, string name="x")`. A missing cell is NULL."""
     columns = schema.columns if column_count is None else schema.columns[:column_count]
     return "(" + ", ".join(f"{type_name(c)} {c.name}={debug_text(c, cells.get(i))}"
@@ -150,7 +150,7 @@ def column_text(column: ColumnSchema) -> str:
             f"{' IMMUTABLE' if column.immutable else ''}")
 
 
-def schema_text(schema: Schema, text_of: Callable[[ColumnSchema], str] = column_text) -> str:
+def schema_text(schema: ColumnList, text_of: Callable[[ColumnSchema], str] = column_text) -> str:
     """A table's schema over several lines, as Kudu's tools print it: columns with their ids, then the primary key."""
     if not schema.columns:
         return "()"

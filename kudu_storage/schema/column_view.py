@@ -2,8 +2,8 @@
 from typing import NamedTuple
 lazy from dataclasses import replace
 
+from kudu_storage.schema.columns import ColumnSchema
 from kudu_storage.schema.user_types import KuduType, user_type
-lazy from kudu_storage.schema.schema import ColumnSchema
 
 
 class ColumnTypeAttributes(NamedTuple):

@@ -15,7 +15,7 @@ import re
 from functools import lru_cache
 from typing import Any, Final, NamedTuple
 
-lazy from kudu_storage.schema.schema import ColumnSchema, Schema
+from kudu_storage.schema.columns import ColumnList, ColumnSchema
 
 _STRING: Final = r'"(?:[^"\\\x00-\x1f]|\\["\\bfnrt]|\\u[0-9a-f]{4})*"'
 _RECORD: Final = re.compile(r'(?s)(.*?)(?: ?(\{"(?:holds":"|enums":\{).*?\}))?'
@@ -93,7 +93,7 @@ def new_comment(column: ColumnSchema, comment: str) -> str:
     return f"{comment} {record}" if comment and record and without_record(comment) == comment else comment
 
 
-def position_of_field(schema: Schema, name: str) -> int | None:
+def position_of_field(schema: ColumnList, name: str) -> int | None:
     """Return the position of the column that has this name, or else of the one that has held a field of this name."""
     if (position := schema.find(name)) is not None:
         return position

@@ -24,9 +24,9 @@ from operator import or_
 from typing import Any, Final
 
 from kudu_storage.errors import InvalidArgument
+from kudu_storage.schema.columns import ColumnSchema
 from kudu_storage.schema.declarations import Enums, Member, recorded_in
 from kudu_storage.schema.field_types import Field, FieldType, fields_of, typed_dict_types, types_within
-lazy from kudu_storage.schema.schema import ColumnSchema
 
 _SUMS: Final = ""       # No enum has this name.
 _MODULUS: Final = 1 << 48

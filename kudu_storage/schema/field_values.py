@@ -19,13 +19,13 @@ lazy import pydantic_core
 
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.schema.cell_rules import json_text
+from kudu_storage.schema.columns import ColumnList
 from kudu_storage.schema.field_types import ANY, Field, FieldType, fields_of, is_validated
 from kudu_storage.schema.field_types import require_resolved as require_resolved
 from kudu_storage.schema.object_reading import COLUMN_VALUES, MISFITS, from_json, key_of, name_among, plain_json
-lazy from kudu_storage.schema.schema import Schema
 
 
-def column_of(field: Field, schema: Schema) -> str:
+def column_of(field: Field, schema: ColumnList) -> str:
     """Return the field's name, or an alias if the table has only that."""
     return (field.aliases and name_among(field, schema.names)) or field.name
 

@@ -12,7 +12,7 @@ from typing import Final
 from kudu_storage.common.limits import ENCODED_KEY_BYTES_MAX
 from kudu_storage.errors import BadFormat, InvalidArgument, LimitExceeded
 from kudu_storage.schema.schema import ColumnSchema, Schema
-lazy from kudu_storage.schema.partial_row import PartialRow
+lazy from kudu_storage.schema.schema import PartialRow
 
 KEY_SEPARATOR: Final = b"\x00\x00"
 

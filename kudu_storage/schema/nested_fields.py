@@ -13,6 +13,7 @@ from functools import lru_cache
 from typing import Any
 
 from kudu_storage.schema.cell_rules import json_text
+from kudu_storage.schema.columns import ColumnList
 from kudu_storage.schema.declarations import recorded
 from kudu_storage.schema.field_types import (
     Field,
@@ -27,7 +28,6 @@ from kudu_storage.schema.field_types import (
 from kudu_storage.schema.field_values import column_of, to_json
 from kudu_storage.schema.object_reading import MISFITS, from_json, members_for, nested_name
 from kudu_storage.schema.origins import CLASSES_WITH_JSON, json_of, remember_json
-lazy from kudu_storage.schema.schema import Schema
 
 
 def _has_other_fields(kind: FieldType, stored: Any) -> bool:
@@ -85,7 +85,7 @@ def is_as_stored(kind: FieldType, data: Any, stored: Any) -> bool:
     return bool(data == stored) if kind.cls is float else json_text(data) == json_text(stored)
 
 
-def with_former_names(cls: Any, schema: Schema, row: dict[str, Any]) -> dict[str, Any]:
+def with_former_names(cls: Any, schema: ColumnList, row: dict[str, Any]) -> dict[str, Any]:
     """Store the renamed fields of the row's nested objects under their former names too, and return the row.
 
     Only columns that were opened with `evolve` get these copies, because other programs rely on the text as it is.

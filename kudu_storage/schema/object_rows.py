@@ -6,6 +6,7 @@ from typing import Any
 
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.schema.cell_rules import json_text
+from kudu_storage.schema.columns import ColumnList
 from kudu_storage.schema.enum_members import check_members, fields_with_enums
 from kudu_storage.schema.field_types import ANY, Field, fields_of, is_model, is_validated, types_within
 from kudu_storage.schema.field_values import column_of, serialized, stored_value
@@ -18,7 +19,6 @@ from kudu_storage.schema.round_trips import (
     check_round_trip,
     check_unchanged_default,
 )
-lazy from kudu_storage.schema.schema import Schema
 
 
 def objects_of[Object](cls: type[Object], names: Sequence[str], rows: Sequence[tuple[Any, ...]],
@@ -55,7 +55,7 @@ def _derived_values(layout: RowLayout, record: Any) -> dict[str, Any]:
     return values
 
 
-def row_of(record: Any, schema: Schema, only: Set[str] | None) -> dict[str, Any]:
+def row_of(record: Any, schema: ColumnList, only: Set[str] | None) -> dict[str, Any]:
     """Return an object's values by column name. With `only`, it has just these fields and the key."""
     written: Written = []
     values = {name: stored_value(Field(name, ANY, False, None), value)
@@ -95,14 +95,14 @@ def row_of(record: Any, schema: Schema, only: Set[str] | None) -> dict[str, Any]
     return values
 
 
-def is_recorded(cls: Any, schema: Schema) -> bool:
+def is_recorded(cls: Any, schema: ColumnList) -> bool:
     """Whether the table records all members of the class's enums. Raises InvalidArgument if they disagree."""
     return all(check_members(cls, field.name, name, schema.columns[position].comment)
                for field in fields_with_enums(cls)
                if (position := schema.find(name := column_of(field, schema))) is not None)
 
 
-def _add_other_fields(record: Any, schema: Schema, values: dict[str, Any], written: Written) -> None:
+def _add_other_fields(record: Any, schema: ColumnList, values: dict[str, Any], written: Written) -> None:
     """Add what other releases have stored in nested objects, unless the class would then read other values."""
     for place, (field, column, text) in enumerate(written):
         if field.type.is_json and (merged := with_other_fields(field.type, getattr(record, field.name), text)) != text:
@@ -112,7 +112,7 @@ def _add_other_fields(record: Any, schema: Schema, values: dict[str, Any], writt
                 values[column.name] = merged
 
 
-def _check(record: Any, schema: Schema, values: dict[str, Any], written: Written) -> None:
+def _check(record: Any, schema: ColumnList, values: dict[str, Any], written: Written) -> None:
     if not isinstance(record, tuple):
         check_cells(values, schema)
     check_round_trip(record, written)

@@ -11,8 +11,8 @@ from itertools import repeat
 from operator import attrgetter
 from typing import Any, Final, NamedTuple
 
+from kudu_storage.schema.columns import ColumnList
 lazy from kudu_storage.schema.object_reading import RowLayout
-lazy from kudu_storage.schema.schema import Schema
 
 
 class Source(NamedTuple):
@@ -26,7 +26,7 @@ class Source(NamedTuple):
     is_complete: bool = True    # Otherwise only the columns of the rows are known.
 
     @classmethod
-    def of(cls, table: Hashable, schema: Schema, is_latest: bool = True) -> Source:
+    def of(cls, table: Hashable, schema: ColumnList, is_latest: bool = True) -> Source:
         return cls(table, tuple(schema.primary_keys()), tuple(schema.names),
                    tuple([column.comment for column in schema.columns]), is_latest)
 

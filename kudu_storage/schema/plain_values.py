@@ -13,9 +13,9 @@ from enum import Enum
 from typing import Any, Final
 
 from kudu_storage.errors import InvalidArgument
+from kudu_storage.schema.columns import ColumnList, ColumnSchema
 from kudu_storage.schema.declarations import position_of_field
 lazy from kudu_storage.schema.enum_members import check_value
-lazy from kudu_storage.schema.schema import ColumnSchema, Schema
 
 LOSES_DIGITS: Final = "would lose digits"
 OUTSIDE_CALENDAR: Final = "is outside the years 1 to 9999"
@@ -86,7 +86,7 @@ def _shortest_of_single(value: float) -> Decimal:
     return Decimal(next(text for text in texts if array("f", [float(text)])[0] == value))
 
 
-def pandas_row(record: Any, schema: Schema) -> dict[Any, Any] | None:
+def pandas_row(record: Any, schema: ColumnList) -> dict[Any, Any] | None:
     """A row of frame.iterrows() or itertuples() by column name, without the index. None for any other record.
 
     NaN marks a missing value in pandas, so it becomes None unless the column cannot be NULL.
@@ -104,7 +104,7 @@ def pandas_row(record: Any, schema: Schema) -> dict[Any, Any] | None:
     return {key: None if is_nan(value) and key not in keeps_nan else value for key, value in values.items()}
 
 
-def check_nan(schema: Schema, name: Any, nan: float) -> None:
+def check_nan(schema: ColumnList, name: Any, nan: float) -> None:
     """Refuse a dict's NaN that may come from `frame.to_dict("records")`. `math.nan`, which reads return, never does."""
     if nan is math.nan or "pandas" not in sys.modules or (position := position_of_field(schema, name)) is None:
         return

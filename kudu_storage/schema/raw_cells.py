@@ -5,7 +5,7 @@ from decimal import Context, Decimal
 from typing import Any, Final, cast
 
 from kudu_storage.schema.cell_rules import EPOCH, MICROSECOND, fitting_value, outside_calendar, refusal, storable_value
-lazy from kudu_storage.schema.schema import ColumnSchema
+from kudu_storage.schema.columns import ColumnSchema
 
 _WIDE: Final = Context(prec=200)
 

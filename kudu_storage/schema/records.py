@@ -14,11 +14,11 @@ from types import NoneType
 from typing import Any, ClassVar, Final, Protocol
 
 from kudu_storage.errors import InvalidArgument, WrongType
+from kudu_storage.schema.columns import ColumnList
 from kudu_storage.schema.origins import is_new_model, origin_of
 from kudu_storage.schema.plain_values import is_local_time_utc
 lazy from kudu_storage.schema import nested_fields, object_rows, write_back
 lazy from kudu_storage.schema.row_codec import RowOp
-lazy from kudu_storage.schema.schema import Schema
 
 
 class Dataclass(Protocol):
@@ -41,7 +41,7 @@ def is_object(record: object) -> bool:
         and not isinstance(record, Mapping | Sequence)
 
 
-def prepared(record: Any, kind: RowOp, schema: Schema, table: Hashable, expect: object = None) -> Any:
+def prepared(record: Any, kind: RowOp, schema: ColumnList, table: Hashable, expect: object = None) -> Any:
     """Return the record for a write to this table: its Changes if it is an object that was read, or else itself.
 
     Raises InvalidArgument for the update of an object whose changes are unknown.
@@ -59,7 +59,7 @@ def prepared(record: Any, kind: RowOp, schema: Schema, table: Hashable, expect: 
     return record
 
 
-def unrecorded_classes(record: Any, kind: RowOp, schema: Schema) -> tuple[type, ...]:
+def unrecorded_classes(record: Any, kind: RowOp, schema: ColumnList) -> tuple[type, ...]:
     """Return the record's class if the table must record members of its enums before this write, or else nothing."""
     has_fields = (cls := type(record)) not in (dict, tuple, list, NoneType) and (
         is_object(record) or hasattr(cls, "_field_defaults"))
@@ -71,7 +71,7 @@ def _write_back() -> Any:
     return write_back
 
 
-def row_by_name(record: Any, schema: Schema, kind: RowOp | None = None) -> Any:
+def row_by_name(record: Any, schema: ColumnList, kind: RowOp | None = None) -> Any:
     """Return a row as a dict if it is matched by name, and otherwise as it is. Raises InvalidArgument.
 
     A delete takes only the key, and an update leaves out the fields that a pydantic model was not given.
@@ -93,14 +93,14 @@ def row_by_name(record: Any, schema: Schema, kind: RowOp | None = None) -> Any:
     return _named_values(record, names, schema)
 
 
-def _is_row(first: object, schema: Schema) -> bool:
+def _is_row(first: object, schema: ColumnList) -> bool:
     """Whether a list's first item is a row. kudu-python takes a time as its text and its format."""
     if isinstance(first, tuple) and schema.columns[0].type.name == "UNIXTIME_MICROS":
         return not (len(first) == 2 and all(isinstance(part, str) for part in first))
     return isinstance(first, dict | frozendict | tuple) or is_object(first)
 
 
-def key_by_name(key: Any, schema: Schema) -> Any:
+def key_by_name(key: Any, schema: ColumnList) -> Any:
     """Return a key as a dict of key columns if it is matched by name, and otherwise as it is (N4)."""
     if is_object(key):
         return _field_values(key, schema, set())
@@ -113,7 +113,7 @@ def key_by_name(key: Any, schema: Schema) -> Any:
     return key
 
 
-def check_positions(record: Any, schema: Schema, columns: list[str]) -> None:
+def check_positions(record: Any, schema: ColumnList, columns: list[str]) -> None:
     """Refuse a sequence that would be matched with these columns by position, although it names some (N3)."""
     if not set(names := _names_of(record)).isdisjoint(schema.names):
         raise InvalidArgument(f"the fields of {type(record).__name__} ({', '.join(names)}) differ from the columns "
@@ -128,7 +128,7 @@ def _names_of(record: Any) -> Sequence[str]:
     return list(record._fields if hasattr(record, "_fields") else record.keys() if hasattr(record, "keys") else ())
 
 
-def _named_values(record: Any, names: Sequence[str], schema: Schema) -> dict[str, Any]:
+def _named_values(record: Any, names: Sequence[str], schema: ColumnList) -> dict[str, Any]:
     if hasattr(type(record), "_field_defaults") and _needs_annotations(record):
         return _field_values(record, schema, None)
     if len(values := dict(zip(names, record, strict=True))) < len(names):
@@ -143,7 +143,7 @@ def _needs_annotations(record: tuple[Any, ...]) -> bool:
         type(value) is datetime.datetime and value.tzinfo is None for value in record))
 
 
-def _field_values(record: Any, schema: Schema, only: set[str] | None, *, is_update: bool = False) -> dict[str, Any]:
+def _field_values(record: Any, schema: ColumnList, only: set[str] | None, *, is_update: bool = False) -> dict[str, Any]:
     is_partial = is_update and hasattr(record, "model_fields_set")
     row = object_rows.row_of(record, schema, object_rows.given_fields(record) if is_partial else only)
     return nested_fields.with_former_names(type(record), schema, row)

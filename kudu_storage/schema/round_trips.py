@@ -12,17 +12,17 @@ from uuid import UUID
 
 from kudu_storage.errors import InvalidArgument, Unsupported
 from kudu_storage.schema.cell_rules import NOT_UTF8, PYTHON_TYPES, fitting_value, refusal
+from kudu_storage.schema.columns import ColumnList, ColumnSchema
 from kudu_storage.schema.field_types import Field, FieldType, field_infos, fields_of, is_validated
 from kudu_storage.schema.field_values import stored_value, to_json
 from kudu_storage.schema.object_reading import layout_of, reader_of
 from kudu_storage.schema.plain_values import is_nan, plain_value
-lazy from kudu_storage.schema.schema import ColumnSchema, Schema
 
 type Written = list[tuple[Field, ColumnSchema, Any]]      # fields with their columns and stored values
 _ADVICE: Final = "a dict of the values to store, such as that of model_dump()"
 
 
-def check_cells(values: Mapping[str, Any], schema: Schema) -> None:
+def check_cells(values: Mapping[str, Any], schema: ColumnList) -> None:
     """Refuse the values of an object that a cluster's session would convert, or that are stored with a warning."""
     for column in schema.columns:
         if (value := values.get(column.name)) is None:

@@ -24,7 +24,7 @@ from typing import Final
 from kudu_storage.common import structs
 from kudu_storage.errors import BadFormat, Contradiction
 from kudu_storage.schema.cell_text import column_text, debug_text, row_text
-from kudu_storage.schema.schema import ColumnSchema, Schema
+from kudu_storage.schema.columns import ColumnList, ColumnSchema
 
 # Kudu's --max_cell_size_bytes: a longer cell makes its row fail, and only its row.
 CELL_BYTES_DEFAULT_MAX: Final = 64 * 1024
@@ -98,14 +98,14 @@ class RowOperation:
         if self.failure is None:
             self.failure = RowFailure(code, message)
 
-    def key_cells(self, tablet_schema: Schema) -> list[bytes]:
+    def key_cells(self, tablet_schema: ColumnList) -> list[bytes]:
         """Return the key's cells. Raises BadFormat if the key is incomplete."""
         cells = [self.cells.get(i) for i in range(tablet_schema.key_column_count)]
         if any(cell is None for cell in cells):
             raise BadFormat(f"the {self.op.name} operation does not set every key column")
         return [cell for cell in cells if cell is not None]
 
-    def text(self, tablet_schema: Schema) -> str:
+    def text(self, tablet_schema: ColumnList) -> str:
         """Format the operation as Kudu's tools do (DecodedRowOperation::ToString)."""
         if self.failure is not None:
             return f"row error: {self.failure}"
@@ -120,7 +120,7 @@ class RowOperation:
 
 
 # -- schemas -----------------------------------------------------------------------------------------------------------
-def map_columns(client_schema: Schema, tablet_schema: Schema) -> list[int]:
+def map_columns(client_schema: ColumnList, tablet_schema: ColumnList) -> list[int]:
     """The tablet's position of each client column, found by name.
 
     Raises Contradiction for an unknown column, one of another type, and a required column that the client lacks.
@@ -151,7 +151,7 @@ def same_type(a: ColumnSchema, b: ColumnSchema) -> bool:
 
 
 # -- decoding ----------------------------------------------------------------------------------------------------------
-def decode_row_operations(rows: bytes, indirect_data: bytes, client_schema: Schema, tablet_schema: Schema, *,
+def decode_row_operations(rows: bytes, indirect_data: bytes, client_schema: ColumnList, tablet_schema: ColumnList, *,
                           auto_incrementing_counter: int | None = None,
                           cell_bytes_max: int = CELL_BYTES_DEFAULT_MAX) -> list[RowOperation]:
     """Decode all operations of one write request.
@@ -162,7 +162,8 @@ def decode_row_operations(rows: bytes, indirect_data: bytes, client_schema: Sche
     return _Decoder(rows, indirect_data, client_schema, tablet_schema, auto_incrementing_counter, cell_bytes_max).all()
 
 
-def given_operations(rows: bytes, indirect_data: bytes, schema: Schema) -> list[tuple[RowOp, dict[int, bytes | None]]]:
+def given_operations(rows: bytes, indirect_data: bytes,
+                     schema: ColumnList) -> list[tuple[RowOp, dict[int, bytes | None]]]:
     """Return the operations as encode_row_operations() takes them: with only the client's cells, and unchecked."""
     return list(_Decoder(rows, indirect_data, schema, schema, None, 0).given())
 
@@ -170,7 +171,7 @@ def given_operations(rows: bytes, indirect_data: bytes, schema: Schema) -> list[
 class _Decoder:
     """The position in one request's bytes, and the state that all its rows share."""
 
-    def __init__(self, rows: bytes, indirect_data: bytes, client_schema: Schema, tablet_schema: Schema,
+    def __init__(self, rows: bytes, indirect_data: bytes, client_schema: ColumnList, tablet_schema: ColumnList,
                  counter: int | None, cell_bytes_max: int) -> None:
         self.rows = rows
         self.at = 0
@@ -356,7 +357,7 @@ def _bit(bitmap: bytes, index: int) -> bool:
 
 # -- encoding ----------------------------------------------------------------------------------------------------------
 def encode_row_operations(operations: Iterable[tuple[int, Mapping[int, bytes | None]]],
-                          client_schema: Schema) -> tuple[bytes, bytes]:
+                          client_schema: ColumnList) -> tuple[bytes, bytes]:
     """`rows` and `indirect_data` as a client writes them.
 
     Each operation is its number and the cells that the client sets, by the client's column positions; None is NULL.

@@ -11,8 +11,8 @@ from typing import Any, Final
 
 from kudu_storage.errors import KuduInvalidArgument
 from kudu_storage.schema.cell_rules import MISFITS, PYTHON_TYPES, RULES, refusal, time_of_text
+from kudu_storage.schema.columns import ColumnSchema
 from kudu_storage.schema.plain_values import check_recorded, plain_value, plain_value_for
-lazy from kudu_storage.schema.schema import ColumnSchema
 
 
 class _Unset:

@@ -1,117 +1,30 @@
-"""Column and table schemas: what Kudu's SchemaPB says, as plain values.
-
-Messages are read and filled by their attributes only; this module does not import the message classes.
-"""
-from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, field, replace
+"""A table's schema, and the partial rows that it creates, with the names that kudu-python gives them. Pure."""
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from typing import Any, Final
 
-from kudu_storage.common.limits import COLUMN_COUNT_MAX, COLUMN_ID_MAX
-from kudu_storage.errors import BadFormat, InvalidArgument, Unsupported
+from kudu_storage.errors import InvalidArgument
 from kudu_storage.schema import types
-from kudu_storage.schema.declarations import without_record
-from kudu_storage.schema.types import ColumnType
-lazy from kudu_storage.schema.cell_text import column_text
+from kudu_storage.schema.columns import ColumnList
+from kudu_storage.schema.columns import ColumnSchema as ColumnSchema
+from kudu_storage.schema.declarations import position_of_field, without_record
+lazy from kudu_storage.schema.bounds import key_cell_above, least_key_cell
+lazy from kudu_storage.schema.cell_text import column_text, debug_text, type_name
 lazy from kudu_storage.schema.column_view import ColumnView
-lazy from kudu_storage.schema.partial_row import BoundRow, Leniency, PartialRow, Record
+lazy from kudu_storage.schema.origins import Changes
+lazy from kudu_storage.schema.plain_values import check_nan, is_nan, pandas_row
+lazy from kudu_storage.schema.raw_cells import any_cell_of, cell_of
+lazy from kudu_storage.schema.records import Record, check_positions, row_by_name
+lazy from kudu_storage.schema.row_codec import RowOp
+lazy from kudu_storage.schema.row_values import UNSET, Leniency, cell_value
 
 AUTO_INCREMENTING_NAME: Final = "auto_incrementing_id"
 
 
-@dataclass(frozen=True, slots=True)
-class ColumnSchema:
-    """One column. Defaults are raw cells as in types.py, or None for "no default"."""
-
-    name: str
-    type: ColumnType
-    nullable: bool = False
-    is_key: bool = False
-    id: int | None = None               # None in a client's schema
-    read_default: bytes | None = None   # for rows written before the column existed
-    write_default: bytes | None = None  # for inserts that do not set the column
-    precision: int = 0                  # decimals
-    scale: int = 0
-    length: int = 0                     # VARCHAR, in characters
-    encoding: int = 0                   # kudu.EncodingType; 0 = AUTO_ENCODING
-    compression: int = 0                # kudu.CompressionType; 0 = DEFAULT_COMPRESSION
-    cfile_block_size: int = 0           # bytes; 0 = the server's default
-    immutable: bool = False
-    auto_incrementing: bool = False
-    comment: str = ""
-
-    @classmethod
-    def from_pb(cls, pb: Any) -> ColumnSchema:
-        """Convert a kudu.ColumnSchemaPB. Raises Unsupported for arrays and unknown types, BadFormat if it is invalid.
-        """
-        if pb.HasField("nested_type"):
-            raise Unsupported(f"column {pb.name!r} is an array; array columns are not supported")
-        kind = types.by_number(pb.type)
-        for what in ("read_default_value", "write_default_value"):
-            if pb.HasField(what) and kind.width_bytes and len(getattr(pb, what)) != kind.width_bytes:
-                raise BadFormat(f"column {pb.name!r}: {what} has {len(getattr(pb, what))} bytes, "
-                                f"a cell of {kind.name} has {kind.width_bytes}")
-        if pb.HasField("id") and not 0 <= pb.id <= COLUMN_ID_MAX:
-            raise BadFormat(f"column {pb.name!r}: id {pb.id} is out of range")
-        attributes = pb.type_attributes
-        return cls(
-            name=pb.name, type=kind, nullable=pb.is_nullable, is_key=pb.is_key,
-            id=pb.id if pb.HasField("id") else None,
-            read_default=pb.read_default_value if pb.HasField("read_default_value") else None,
-            write_default=pb.write_default_value if pb.HasField("write_default_value") else None,
-            precision=attributes.precision, scale=attributes.scale, length=attributes.length,
-            encoding=pb.encoding, compression=pb.compression, cfile_block_size=pb.cfile_block_size,
-            immutable=pb.immutable, auto_incrementing=pb.is_auto_incrementing, comment=pb.comment,
-        )
-
-    def to_pb(self, pb: Any) -> None:
-        """Fill an empty kudu.ColumnSchemaPB."""
-        if self.id is not None:
-            pb.id = self.id
-        pb.name, pb.type, pb.is_key, pb.is_nullable = self.name, self.type.number, self.is_key, self.nullable
-        if self.read_default is not None:
-            pb.read_default_value = self.read_default
-        if self.write_default is not None:
-            pb.write_default_value = self.write_default
-        pb.encoding, pb.compression, pb.cfile_block_size = self.encoding, self.compression, self.cfile_block_size
-        if self.type.is_decimal:
-            pb.type_attributes.precision, pb.type_attributes.scale = self.precision, self.scale
-        elif self.type.name == "VARCHAR":
-            pb.type_attributes.length = self.length
-        if self.comment:
-            pb.comment = self.comment
-        pb.immutable = self.immutable
-        if self.auto_incrementing:
-            pb.is_auto_incrementing = True
-
-
-@dataclass(frozen=True, slots=True, repr=False)
-class Schema:
+class Schema(ColumnList):
     """A table's columns in order, with the primary key columns first."""
 
-    columns: tuple[ColumnSchema, ...]
-    _index: dict[str, int] = field(init=False, repr=False, compare=False)
-
-    def __post_init__(self) -> None:
-        names = [c.name for c in self.columns]
-        if len(names) > COLUMN_COUNT_MAX:
-            raise BadFormat(f"schema has {len(names)} columns, the limit is {COLUMN_COUNT_MAX}")
-        object.__setattr__(self, "_index", {name: i for i, name in enumerate(names)})
-        if len(self._index) != len(names):
-            raise BadFormat("schema has two columns of the same name")
-        ids = [c.id for c in self.columns if c.id is not None]
-        if len(set(ids)) != len(ids):
-            raise BadFormat("schema has two columns of the same id")
-        if ids and len(ids) != len(names):
-            raise BadFormat("schema has columns with and without an id")
-        keys = [c.is_key for c in self.columns]
-        if keys != sorted(keys, reverse=True):
-            raise BadFormat("key columns are not the first columns of the schema")
-        self._check_keys()
-
-    def _check_keys(self) -> None:
-        for column in self.key_columns:
-            if column.nullable or not column.type.is_key_type:
-                raise BadFormat(f"column {column.name!r} ({column.type.name}) cannot be a key column")
+    __slots__ = ()
 
     @classmethod
     def from_pb(cls, pb: Any) -> Schema:
@@ -122,28 +35,6 @@ class Schema:
         """Fill an empty kudu.SchemaPB."""
         for column in self.columns:
             column.to_pb(pb.columns.add())
-
-    @property
-    def key_column_count(self) -> int:
-        """The number of primary key columns."""
-        for place, column in enumerate(self.columns):
-            if not column.is_key:
-                return place
-        return len(self.columns)
-
-    @property
-    def key_columns(self) -> tuple[ColumnSchema, ...]:
-        """The primary key columns, in key order."""
-        return self.columns[: self.key_column_count]
-
-    @property
-    def names(self) -> list[str]:
-        """The names of all columns, in order."""
-        return [c.name for c in self.columns]
-
-    def find(self, name: str) -> int | None:
-        """Return the position of the named column, or None if there is no such column."""
-        return self._index.get(name)
 
     def project(self, names: Sequence[str]) -> Schema:
         """Return a schema of the named columns, in the given order.
@@ -161,9 +52,6 @@ class Schema:
             picked.append(self.columns[position])
         return Schema(tuple(picked)) if [c.is_key for c in picked] == sorted((c.is_key for c in picked), reverse=True) \
             else Schema(tuple(_without_key(c) for c in picked))
-
-    def __iter__(self) -> Iterator[ColumnSchema]:
-        return iter(self.columns)
 
     def __repr__(self) -> str:
         lines = "".join(f"    {column_text(column)},\n" for column in self.columns)
@@ -196,10 +84,6 @@ class Schema:
         """Return the positions of the primary key columns."""
         return list(range(self.key_column_count))
 
-    def primary_keys(self) -> list[str]:
-        """Return the names of the primary key columns."""
-        return [column.name for column in self.key_columns]
-
     def new_row(self, record: Record = None) -> PartialRow:
         """Return a partial row of this schema, for use as a scan bound or a range partition bound."""
         return BoundRow(self, record, Leniency.of_bounds(None))
@@ -209,8 +93,133 @@ class Schema:
         """Return the name of the column that Kudu adds to a non-unique primary key."""
         return AUTO_INCREMENTING_NAME
 
-    def __len__(self) -> int:
-        return len(self.columns)
+
+class PartialRow:
+    """A row of which only some columns are set, by name or by position, as in kudu-python."""
+
+    __slots__ = ("_leniency", "schema", "values")
+
+    def __init__(self, schema: Schema, record: Record = None, _kind: RowOp | None = None,
+                 _leniency: Leniency | None = None) -> None:
+        self._leniency = Leniency.of_sessions(None) if _leniency is None else _leniency
+        self.schema = schema
+        """The schema whose columns the row has."""
+        self.values: list[Any] = [UNSET] * len(schema)
+        if record is not None:
+            self._set_columns(record, _kind)
+
+    def from_record(self, record: Record) -> None:
+        """Set columns from a dict keyed by name or position, an object with fields, or a sequence in column order."""
+        self._set_columns(record, None)
+
+    def _set_columns(self, record: Record, kind: RowOp | None) -> None:
+        """`kind` is that of the operation which the row is for."""
+        is_dict = isinstance(record, dict) and type(record) is not Changes
+        if type(record) not in (tuple, dict):
+            record = _by_name(record, self.schema, kind)
+        if isinstance(record, Mapping):
+            for key, value in record.items():
+                if is_dict and type(value) is float and value != value and self._leniency < Leniency.TRUNCATED:
+                    check_nan(self.schema, key, value)
+                # An object is matched by its own aliases, because a read would not find any other column.
+                position = position_of_field(self.schema, key) if is_dict and isinstance(key, str) else None
+                if position is None:
+                    self[key] = value
+                else:
+                    self.set_loc(position, value)
+        elif isinstance(record, Sequence) and not isinstance(record, str | bytes):
+            for position, value in enumerate(record):
+                self.set_loc(position, value)
+        else:
+            raise TypeError(f"Invalid record type <{type(record).__name__}> for PartialRow.from_record().")
+
+    def __setitem__(self, key: str | int, value: Any) -> None:
+        if isinstance(key, str):
+            self.set_field(key, value)
+        else:
+            self.set_loc(key, value)
+
+    def set_field(self, key: str, value: Any) -> None:
+        """Set the named column. Raises KeyError if there is no such column."""
+        position = self.schema.find(key)
+        if position is None:
+            raise KeyError(key)
+        self.set_loc(position, value)
+
+    def set_loc(self, i: int, value: Any) -> None:
+        """Set the column at position `i`. Raises IndexError if there is no such column."""
+        if not 0 <= i < len(self.values):
+            raise IndexError(f"Column index {i} is not in range")
+        self.values[i] = cell_value(self.schema.columns[i], value, self._leniency)
+
+    def set_field_null(self, key: str) -> None:
+        """Do nothing, as in kudu-python. To set NULL, use `row[key] = None`."""
+
+    def set_loc_null(self, i: int) -> None:
+        """Do nothing, as in kudu-python. To set NULL, use `row[i] = None`."""
+
+    def cells(self) -> dict[int, bytes]:
+        """Return the encoded cells of the columns that have a value, by position."""
+        return {i: cell_of(self.schema.columns[i], value) for i, value in enumerate(self.values)
+                if value is not UNSET and value is not None}
+
+    def __repr__(self) -> str:
+        """Format the row as Kudu's tools do: `int64 k=1, string s="x"`."""
+        return ", ".join(f"{type_name(column)} {column.name}={self._text_of(i)}"
+                         for i, column in enumerate(self.schema) if self.values[i] is not UNSET)
+
+    def _text_of(self, i: int) -> str:
+        column, value = self.schema.columns[i], self.values[i]
+        return debug_text(column, None if value is None else any_cell_of(column, value))
+
+
+class BoundRow(PartialRow):
+    """A partial row for the bound of a scan or of a range partition. It keeps a value between two keys as it is."""
+
+    __slots__ = ("_cells_above",)
+
+    def __init__(self, schema: Schema, record: Record, leniency: Leniency) -> None:
+        self._cells_above: dict[int, bytes] = {}        # of such values, by position
+        super().__init__(schema, record, None, leniency)
+
+    def set_loc(self, i: int, value: Any) -> None:
+        """Set the column at position `i`. Raises IndexError if there is no such column."""
+        if not 0 <= i < self.schema.key_column_count:
+            super().set_loc(i, value)
+            return
+        try:
+            self.values[i] = cell_value(self.schema.columns[i], value, self._leniency)
+            self._cells_above.pop(i, None)
+        except InvalidArgument:
+            if (above := key_cell_above(self.schema.columns[i], value)) is None:
+                raise
+            self.values[i], self._cells_above[i] = value, above
+
+    def cells(self) -> dict[int, bytes]:
+        """Return the encoded cells of the least key that is not below the bound, by position."""
+        columns, first = self.schema.columns, min(self._cells_above, default=len(self.values))
+        return {i: cell_of(columns[i], value) if i < first else self._cells_above[i] if i == first else
+                least_key_cell(columns[i]) for i, value in enumerate(self.values)
+                if value is not UNSET and value is not None}
+
+    def _text_of(self, i: int) -> str:
+        return repr(self.values[i]) if i in self._cells_above else super()._text_of(i)
+
+
+def _by_name(record: Any, schema: Schema, kind: RowOp | None) -> Any:
+    """Convert a record with names to a dict. A named tuple whose names do not fit the table stays a sequence."""
+    named = None if type(record) is list else pandas_row(record, schema)
+    if named is None:
+        return row_by_name(record, schema, kind)
+    if not isinstance(record, tuple):
+        return named
+    keys = {column.name for column in schema.key_columns if not column.auto_incrementing}
+    if keys <= named.keys() <= set(schema.names):
+        return named
+    if list(named) != schema.names[1:len(record)]:      # Otherwise the index, which has no name, is the first column.
+        check_positions(record, schema, schema.names)
+    nullable = {position for position, column in enumerate(schema) if column.nullable}
+    return [None if position in nullable and is_nan(value) else value for position, value in enumerate(record)]
 
 
 def with_deleted_column(schema: Schema, name: str) -> Schema:

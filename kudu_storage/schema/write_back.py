@@ -11,6 +11,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any
 
+from kudu_storage.schema.columns import ColumnList
 from kudu_storage.schema.declarations import position_of_field
 from kudu_storage.schema.field_types import ANY, Field
 from kudu_storage.schema.field_values import column_of, stored_value
@@ -20,10 +21,9 @@ from kudu_storage.schema.object_rows import row_of
 from kudu_storage.schema.origins import Changes, Origin, Receipt
 from kudu_storage.schema.plain_values import is_nan
 lazy from kudu_storage.schema.row_codec import RowOp
-lazy from kudu_storage.schema.schema import Schema
 
 
-def changes_of(record: Any, origin: Origin, kind: RowOp, schema: Schema, expect: object) -> Changes | None:
+def changes_of(record: Any, origin: Origin, kind: RowOp, schema: ColumnList, expect: object) -> Changes | None:
     """Return the values for one write to the object's own table, and note them in its origin as sent.
 
     Returns None if the object has another key than its row. Raises InvalidArgument.

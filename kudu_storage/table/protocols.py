@@ -7,8 +7,8 @@ from collections.abc import AsyncIterator, Awaitable, Iterable, Iterator, Mappin
 from typing import TYPE_CHECKING, Any, Literal, Protocol, Self, runtime_checkable
 
 from kudu_storage.common.times import Duration
-from kudu_storage.schema.partial_row import PartialRow, Record
-from kudu_storage.schema.schema import Schema
+from kudu_storage.schema.records import Record
+from kudu_storage.schema.schema import PartialRow, Schema
 from kudu_storage.table.atomic_batch import AsyncAtomicBatch, AtomicBatch
 from kudu_storage.table.methods import At, OnError
 from kudu_storage.table.missing_columns import Columns

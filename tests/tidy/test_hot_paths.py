@@ -22,7 +22,7 @@ from support.replicas.replica_group import TIMING, Group
 from support.waiting import in_loop
 
 from kudu_storage import Log, Tablet, schema_of
-from kudu_storage.schema.partial_row import PartialRow
+from kudu_storage.schema.schema import PartialRow
 
 pytestmark = pytest.mark.simulated
 PAYLOAD = bytes(256)

@@ -27,8 +27,9 @@ from kudu_storage.common.times import Duration
 from kudu_storage.errors import InvalidArgument, WrongType
 from kudu_storage.schema.keys import encoded_key_of
 from kudu_storage.schema.origins import Source
-from kudu_storage.schema.partial_row import BoundRow, PartialRow, Record
-from kudu_storage.schema.schema import Schema, with_deleted_column
+from kudu_storage.schema.records import Record
+from kudu_storage.schema.row_values import Leniency
+from kudu_storage.schema.schema import BoundRow, PartialRow, Schema, with_deleted_column
 from kudu_storage.table.conditions import column_position, projected_names
 from kudu_storage.table.methods import ScanReads
 from kudu_storage.table.predicates import Predicates, predicates_in
@@ -129,7 +130,7 @@ class ScanBuilder:
 
     def new_bound(self) -> PartialRow:
         """Return an empty partial row, to be filled in as a lower or upper primary key bound."""
-        return BoundRow(self._opener.schema)
+        return BoundRow(self._opener.schema, None, Leniency.SAME_VALUE)
 
     def add_lower_bound(self, bound: PartialRow | Record) -> Self:
         """Return only rows whose primary key is greater than or equal to `bound`, which sets all key columns."""
@@ -144,7 +145,8 @@ class ScanBuilder:
 
     def _bound_key(self, bound: PartialRow | Record) -> bytes:
         self._require_not_open()
-        return encoded_key_of(bound if isinstance(bound, PartialRow) else BoundRow(self._opener.schema, bound))
+        return encoded_key_of(bound if isinstance(bound, PartialRow) else
+                              BoundRow(self._opener.schema, bound, Leniency.SAME_VALUE))
 
     def set_timeout_ms(self, ms: float) -> Self:
         """Limit how long a snapshot scan waits for operations in flight, in milliseconds."""

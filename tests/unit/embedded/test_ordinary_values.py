@@ -19,10 +19,10 @@ from kudu_storage.admin.json_values import cells_of
 from kudu_storage.client.cluster.tables import TableInfo
 from kudu_storage.client.open_table import OpenTable
 from kudu_storage.errors import InvalidArgument, KuduInvalidArgument
-from kudu_storage.schema.partial_row import PartialRow
 from kudu_storage.schema.partition import PartitionSchema
 from kudu_storage.schema.raw_cells import cell_of
 from kudu_storage.schema.row_values import UNSET
+from kudu_storage.schema.schema import PartialRow
 
 DAY = datetime.date(2026, 3, 14)
 MIDNIGHT = datetime.datetime(2026, 3, 14, tzinfo=datetime.UTC)
