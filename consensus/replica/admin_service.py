@@ -9,6 +9,7 @@ from typing import Any, Final
 from consensus.raft.configuration import Change, ChangeType, MemberType
 from consensus.raft.inputs import AppendNoOp
 from consensus.replica.backups import backup_of
+from consensus.replica.calls import ReplicaCalls
 from consensus.replica.directory_transfer import PART_BYTES
 from consensus.replica.snapshot_manager import Pin
 from consensus.transport.client_wire import encode_response, error_outcome, result_outcome
@@ -25,7 +26,6 @@ from kudu_storage.errors import (
 )
 from kudu_storage.fs.set_aside import copies_set_aside
 from kudu_storage.rpc.services import Request
-lazy from consensus.replica.replica import RaftReplica
 
 _OPEN_COMMANDS: Final = ("status", "probe", "hash")
 _ADMIN_COMMANDS: Final = ("add", "promote", "remove", "force_remove", "transfer", "snapshot", "begin_backup",
@@ -51,7 +51,7 @@ def checked_admins(admin: bool | str | Iterable[str], has_tls: bool) -> bool | t
 class AdminService:
     """Each command is the method of its name, with an underscore before it."""
 
-    def __init__(self, replica: RaftReplica, admins: bool | tuple[str, ...]) -> None:
+    def __init__(self, replica: ReplicaCalls, admins: bool | tuple[str, ...]) -> None:
         self._replica, self._admins = replica, admins
         self._backups: dict[str, tuple[Pin, asyncio.Timeout]] = {}
 

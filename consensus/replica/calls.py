@@ -1,4 +1,4 @@
-"""The request methods of RaftReplica: proposals, reads, leadership, membership and status.
+"""The request methods of RaftReplica: proposals, reads, snapshots, leadership, membership and status.
 
 replica.py has the other half, its life cycle. Runs in the event loop in which the replica was started.
 """
@@ -7,9 +7,10 @@ import contextlib
 import copy
 import inspect
 import math
-from collections.abc import Awaitable, Callable, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping
 from contextlib import AbstractAsyncContextManager
 from dataclasses import replace
+from types import TracebackType
 from typing import Any, Final
 
 from consensus.member.failures import PeerFailures
@@ -28,7 +29,7 @@ from consensus.raft.status import Status
 from consensus.raft.timing import Timing
 from consensus.replica._calls import TIMEOUT_S, ReplicaBase
 from consensus.replica.apply_errors import corruption_in
-from consensus.replica.arguments import payload_of
+from consensus.replica.arguments import check_restorable, payload_of
 from consensus.replica.changes import (
     ConfigPlan,
     as_learner,
@@ -42,7 +43,6 @@ from consensus.replica.changes import (
 from consensus.replica.comparison import Comparison
 from consensus.replica.fencing import term_after_loss
 from consensus.replica.first_start import absent_members
-from consensus.replica.leadership import Leadership
 from consensus.replica.membership import Membership
 from consensus.replica.readiness import CatchUpWatch, corrupt_state, is_joining, why_not_ready
 from consensus.replica.removal import RemovalWatch
@@ -50,6 +50,7 @@ from consensus.replica.snapshot_manager import SnapshotManager
 from consensus.replica.stalls import StallWatch
 from consensus.replica.state_machine import MachineApplier, StateMachine
 from consensus.replica.status import Life, ReplicaStatus, Transferred
+from kudu_storage.background.tasks import start_task
 from kudu_storage.common.opid import OpId
 from kudu_storage.common.sizes import whole_number
 from kudu_storage.common.times import Duration
@@ -58,12 +59,14 @@ from kudu_storage.errors import (
     KuduStorageError,
     NotLeader,
     ReplicaClosed,
+    ReplicaError,
     ReplicaFailed,
     RequestDenied,
     Timeout,
     Unsupported,
 )
 from kudu_storage.fs.files import kinds
+from kudu_storage.fs.files.key_providers import KeyProvider
 from kudu_storage.wal.log import Log
 
 # A transfer without a timeout fails after this many election timeouts.
@@ -98,6 +101,8 @@ class ReplicaCalls(ReplicaBase):
     _watchers: Watchers
     _snapshots: SnapshotManager
     _applier: MachineApplier
+    _key_provider: KeyProvider | None
+    _tasks: set[asyncio.Task[None]]
 
     # -- proposals -----------------------------------------------------------------------------------------------------
     async def propose(self, payload: bytes, timeout: Duration | None = TIMEOUT_S) -> Any:
@@ -292,6 +297,21 @@ class ReplicaCalls(ReplicaBase):
             except NotLeader:
                 await asyncio.sleep(self._timing.heartbeat_us / 8e6)
 
+    async def snapshot(self) -> OpId:
+        """Take a durable snapshot of the state machine, and run log GC on what only the previous snapshot needed.
+
+        Returns:
+            The OpId of the last operation in the snapshot, which has all that were applied before this call.
+
+        Raises:
+            Unsupported: The state machine does not support snapshots.
+            DiskError: The snapshot cannot be written.
+            Timeout: No majority of the voters has confirmed an error of `apply()`.
+        """
+        self._require_running()
+        check_restorable(self.machine)
+        return await self._snapshots.take(self._applier.applied)
+
     # -- leadership and configuration ----------------------------------------------------------------------------------
     def leadership(self) -> AbstractAsyncContextManager[int]:
         """Return a context manager for work that only the leader does: `async with replica.leadership() as term`.
@@ -304,7 +324,7 @@ class ReplicaCalls(ReplicaBase):
             NotLeader: The block was cancelled, because the replica has lost its leadership.
             ReplicaClosed, ReplicaFailed: The replica has stopped.
         """
-        return Leadership(self)
+        return _Leadership(self)
 
     async def transfer_leadership(self, to: str | None = None, timeout: Duration | None = TIMEOUT_S) -> Transferred:
         """Transfer leadership to another voter, and wait until a new leader is known.
@@ -606,6 +626,11 @@ class ReplicaCalls(ReplicaBase):
     def _address_of(self, name: str) -> str:
         return self._members.address_of(name, self._core.configs.active)
 
+    def _spawn(self, work: Coroutine[Any, Any, None]) -> None:
+        task = start_task(work, self._loop)
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+
     def _require_running(self) -> Member:
         """Return the member. Raises unless the replica is running and the caller may wait for it."""
         member = self._require_member()
@@ -627,3 +652,44 @@ class ReplicaCalls(ReplicaBase):
 def _deadline_of(timeout: Duration | None) -> float:
     seconds = seconds_of(timeout)
     return math.inf if seconds is None else asyncio.get_running_loop().time() + seconds
+
+
+class _Leadership:
+    """Cancels the block when its term of leadership ends, in the way in which `asyncio.timeout()` does."""
+
+    def __init__(self, replica: ReplicaCalls) -> None:
+        self._replica = replica
+        self._error: ReplicaError | None = None     # why the block was cancelled
+
+    async def __aenter__(self) -> int:
+        replica = self._replica
+        while True:
+            await replica._until(lambda: replica.is_leader)
+            term = replica._core.term
+            with contextlib.suppress(NotLeader):
+                await replica.read_barrier(None)
+                if self._leads_in(term):
+                    break
+        task = asyncio.current_task()
+        assert task is not None
+        self._task, self._cancel_count = task, task.cancelling()
+        self._watch = start_task(self._cancel_at_end_of(term))
+        return term
+
+    async def __aexit__(self, kind: type[BaseException] | None, error: BaseException | None,
+                        trace: TracebackType | None) -> None:
+        self._watch.cancel()
+        ending, self._error = self._error, None
+        if ending is not None and self._task.uncancel() <= self._cancel_count and kind is asyncio.CancelledError:
+            raise ending from None
+
+    def _leads_in(self, term: int) -> bool:
+        return self._replica.is_leader and self._replica._core.term == term
+
+    async def _cancel_at_end_of(self, term: int) -> None:
+        try:
+            await self._replica._until(lambda: not self._leads_in(term))
+            self._error = self._replica._require_member().not_leader()
+        except ReplicaError as error:
+            self._error = error
+        self._task.cancel()

@@ -13,6 +13,7 @@ import errno
 import inspect
 import logging
 import os
+import weakref
 from asyncio import _get_running_loop
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping
 from dataclasses import replace
@@ -38,7 +39,7 @@ from consensus.raft.progress import Progress
 from consensus.raft.timing import MS, Timing
 from consensus.replica.access import MembersRegistry
 from consensus.replica.admin_service import AdminService, checked_admins
-from consensus.replica.arguments import check_group, check_machine, check_restorable, check_timing
+from consensus.replica.arguments import check_group, check_machine, check_timing
 from consensus.replica.backups import is_premature
 from consensus.replica.calls import ReplicaCalls
 from consensus.replica.capture import Capture
@@ -61,12 +62,11 @@ from consensus.replica.snapshots import StateSnapshot, snapshot_path
 from consensus.replica.snapshots import decode as decode_snapshot
 from consensus.replica.spool import SpoolFile
 from consensus.replica.stalls import StallWatch
-from consensus.replica.state_machine import MachineApplier, StateMachine, has_state_hash
+from consensus.replica.state_machine import MachineApplier, StateMachine, has_state_hash, versions_of
 from consensus.replica.state_record import StateRecord
 from consensus.replica.status import Life
 from consensus.replica.threadsafe import ThreadsafeCalls
 from consensus.replica.trail import TrailFile
-from consensus.replica.versions import Versions
 from consensus.transport import Endpoint, KrpcTransport
 from consensus.transport.addresses import split_address
 from consensus.transport.client_wire import methods_of
@@ -231,7 +231,7 @@ class RaftReplica(ReplicaCalls):
         self._life = Life.NEW
         self._member: Member | None = None  # of the log that is open, or was last
         self._watchers = Watchers(self._require_running, self._timing.heartbeat_us / 1e6)
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._tasks = set()
         self._installing: asyncio.Future[None] | None = None
         self._closing: asyncio.Task[None] | None = None
         self._recording: asyncio.Task[None] | None = None
@@ -245,7 +245,7 @@ class RaftReplica(ReplicaCalls):
                                      lambda: self._running, self._trail.note)
         self._stalls = StallWatch(me, self._trail.note)
         self._comparison = Comparison(me, kinds.OUTCOMES.path(self.folder, self.tablet_id), self._disk,
-                                      Versions(me, sm), self, self._trail.note)
+                                      versions_of(me, sm), self, self._trail.note)
         self._snapshots.on_stored = partial(self._record, had_snapshot=True)
         self._has_versions = self._comparison.versions.is_checked
         self._executor: object = None       # held from start() until the files are closed
@@ -368,7 +368,9 @@ class RaftReplica(ReplicaCalls):
             found.log.close()
             raise
         if self._scrub_options is not None:
-            scrub_replica(self, found.log, self._scrub_options)
+            replica = weakref.proxy(self)       # The scrub's thread must not keep the replica alive.
+            scrub_replica(replica, found.log, self._scrub_options,
+                          lambda error: replica._loop.call_soon_threadsafe(replica._found_corruption, error))
         return found
 
     def _open_log(self, path: str, begin: OpId) -> Log:
@@ -406,7 +408,7 @@ class RaftReplica(ReplicaCalls):
             self._applier = MachineApplier(
                 on_disk or self.machine, port, self._loop, applied=self._snapshots.index,
                 commits_until=found.recovered.commit_index, on_applied=self._applied, on_failed=self._fail,
-                requests=self._requests, witness=self._comparison,
+                requests=self._requests, witness=self._comparison, users_machine=self.machine,
                 on_disk_index=None if on_disk is None else on_disk.resumed_index)
             return self._applier
 
@@ -670,21 +672,6 @@ class RaftReplica(ReplicaCalls):
         self._trail.note(text)
 
     # -- snapshots -----------------------------------------------------------------------------------------------------
-    async def snapshot(self) -> OpId:
-        """Take a durable snapshot of the state machine, and run log GC on what only the previous snapshot needed.
-
-        Returns:
-            The OpId of the last operation in the snapshot, which has all that were applied before this call.
-
-        Raises:
-            Unsupported: The state machine does not support snapshots.
-            DiskError: The snapshot cannot be written.
-            Timeout: No majority of the voters has confirmed an error of `apply()`.
-        """
-        self._require_running()
-        check_restorable(self.machine)
-        return await self._snapshots.take(self._applier.applied)
-
     async def _agreed_state(self) -> StateSnapshot:
         try:
             return await self._capture.agreed_state()
@@ -810,11 +797,6 @@ class RaftReplica(ReplicaCalls):
         with contextlib.suppress(KuduStorageError):
             self._log.close()           # whatever it could not write was not acknowledged
         prepare()
-
-    def _spawn(self, work: Coroutine[Any, Any, None]) -> None:
-        task = start_task(work, self._loop)
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
 
 
 class _Events:

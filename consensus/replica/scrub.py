@@ -1,10 +1,11 @@
 """A replica's snapshot and metadata as items of its scrub. Does blocking I/O."""
-import weakref
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
+from consensus.replica.calls import ReplicaCalls
 from consensus.replica.repair import advise
 from consensus.replica.snapshot_directories import SnapshotDirectories
 from consensus.replica.snapshots import decode, read_bytes
+from kudu_storage.errors import KuduStorageError
 from kudu_storage.fs import Disk
 from kudu_storage.fs.consensus_metadata import read_consensus_metadata
 from kudu_storage.fs.files import kinds
@@ -13,18 +14,17 @@ from kudu_storage.wal.scrub.items import Item, file_identity, file_item
 from kudu_storage.wal.scrub.reader import DiskReader
 from kudu_storage.wal.scrub.store_scrub import start_scrub
 from kudu_storage.wal.scrub_options import ScrubOptions
-lazy from consensus.replica.replica import RaftReplica
 
 
-def scrub_replica(replica: RaftReplica, log: Log, options: ScrubOptions) -> None:
-    """Scrub the replica until this log is closed. The log is closed if this fails."""
-    replica = weakref.proxy(replica)
+def scrub_replica(replica: ReplicaCalls, log: Log, options: ScrubOptions,
+                  on_corruption: Callable[[KuduStorageError], object]) -> None:
+    """Scrub the replica until this log is closed. The log is closed if this fails. `replica` is a weak proxy."""
     metadata = file_item("consensus metadata", kinds.CONSENSUS_METADATA.path(replica.folder, replica.tablet_id),
                          read_consensus_metadata)
     try:
         start_scrub(log._backend.writable(), options,
                     lambda: (metadata, *snapshot_items(replica._snapshots.path, replica._snapshots.is_stored)),
-                    lambda error: replica._loop.call_soon_threadsafe(replica._found_corruption, error), advise=advise)
+                    on_corruption, advise=advise)
     except BaseException:
         log.close()
         raise

@@ -31,13 +31,13 @@ from consensus.replica.apply_errors import is_deterministic
 from consensus.replica.outcomes import ROLLED_BACK, SUCCESS, error_outcome, first_state_outcome, name_of
 from consensus.replica.request_table import RequestKey, RequestTable
 from consensus.replica.unconfirmed import UnconfirmedResults
+from consensus.replica.versions import Versions
 from consensus.transport.client_wire import CHECK_REQUEST, PROBE_REQUEST
 from kudu_storage._native.wal.operations import Operation
 from kudu_storage.background.tasks import start_task
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import Collected, ReplicaClosed, ResultUnavailable, Unsupported, WrongType
 from kudu_storage.wal.log_batches import NativeRun
-lazy from consensus.replica.versions import Versions
 
 _log = logging.getLogger(__name__)
 _HASHES_MAX: Final = 16
@@ -125,6 +125,11 @@ def has_state_hash(machine: StateMachine) -> bool:
     return getattr(type(machine), "state_hash", None) not in (None, StateMachine.state_hash)
 
 
+def versions_of(me: str, machine: StateMachine) -> Versions:
+    is_checked = getattr(type(machine), "version_needed", None) not in (None, StateMachine.version_needed)
+    return Versions(me, getattr(machine, "code_version", 0), machine.version_needed if is_checked else None)
+
+
 class ApplyLog(Protocol):
     """What the applier needs of a log (log_port.py)."""
 
@@ -178,7 +183,9 @@ class MachineApplier(ApplierBase):
     def __init__(self, machine: StateMachine, log: ApplyLog, loop: AbstractEventLoop, *, applied: int,
                  commits_until: int, on_applied: Callable[[int, int, list[Any]], None],
                  on_failed: Callable[[BaseException], None], requests: RequestTable | None = None,
-                 witness: Witness | None = None, on_disk_index: int | None = None) -> None:
+                 witness: Witness | None = None, users_machine: StateMachine | None = None,
+                 on_disk_index: int | None = None) -> None:
+        """`users_machine` is the one that `machine` wraps, as it does for a state on disk."""
         super().__init__(machine, log, loop, applied, commits_until, on_applied, on_failed)
         self._task: asyncio.Task[None] | None = None
         self._witness, self._resumed_index = witness, on_disk_index or 0
@@ -187,7 +194,7 @@ class MachineApplier(ApplierBase):
         self.awaits_peers = False
         self.on_error: Callable[[BaseException], None] = lambda error: None     # for those of new operations
         self.hashes: dict[int, str | Exception | None] = {}     # by the indexes of the last checks
-        self._users_machine: Any = machine if witness is None else witness.versions.machine
+        self._users_machine: Any = machine if users_machine is None else users_machine
         # A state may have had contents before its log. Their hash is the outcome of the log's first operation.
         self.hashes_first_state = self.is_in_doubt = witness is not None and applied == self._resumed_index == 0 \
             and has_state_hash(machine)

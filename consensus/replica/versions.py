@@ -7,11 +7,10 @@
 - Version 1 sets no floor if code without versions has applied it: a program may number its old operations afterwards.
 """
 import operator
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import Any, NamedTuple
 
 from consensus.raft.quorum import majority_size
-from consensus.replica.state_machine import StateMachine
 from kudu_storage.errors import InvalidArgument, KuduStorageError, RequestDenied, StateDiverged, WrongType
 
 
@@ -28,10 +27,10 @@ def uses_from_plain(plain: Any) -> Uses:
 
 
 class Versions:
-    def __init__(self, me: str, machine: StateMachine) -> None:
-        self.machine = machine
-        self.is_checked = getattr(type(machine), "version_needed", None) not in (None, StateMachine.version_needed)
-        self.own = getattr(machine, "code_version", 0)
+    def __init__(self, me: str, own: int, version_needed: Callable[[bytes], int] | None) -> None:
+        """The arguments are those of the user's state machine. Without `version_needed`, no operation is checked."""
+        self._version_needed, self.is_checked = version_needed, version_needed is not None
+        self.own = own
         if type(self.own) is not int or self.own < 0:
             if self.is_checked:
                 raise WrongType(f"sm.code_version must be a whole number that is not negative, not {self.own!r:.80}")
@@ -91,7 +90,7 @@ class Versions:
 
     def refusal_of(self, payload: bytes, voters: Collection[str]) -> KuduStorageError | None:
         try:
-            needed = operator.index(self.machine.version_needed(payload))
+            needed = operator.index(self._version_needed(payload)) if self._version_needed else 0
         except Exception as error:
             return InvalidArgument(f"version_needed() failed for this payload: {type(error).__name__}: {error}")
         older = [f"{name} has {self.known.get(name, 'not stated its version')}" for name in voters
