@@ -21,6 +21,7 @@ from kudu_storage.process.extras import import_pyarrow
 from kudu_storage.query.dml.row_queries import RowQuery
 from kudu_storage.query.evaluation import Evaluation, Key
 from kudu_storage.query.row_stream import RowStream, add_outcome
+from kudu_storage.query.runner import StatementRunner
 from kudu_storage.query.source import Target
 from kudu_storage.query.sql_text import fold
 from kudu_storage.query.syntax import CLOCK_NAMES, Node, columns_in, is_scalar, nodes_in
@@ -29,7 +30,6 @@ from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.table.operations import KINDS
 from kudu_storage.table.outcomes import WriteReport
 from kudu_storage.table.row_changes import Statement
-lazy from kudu_storage.query.connection import SqlConnection
 
 _VOLATILE_FUNCTIONS: Final = ("gen_random_uuid", "get_current_timestamp", "now", "random", "today", "uuid", "uuidv4",
                               "uuidv7")
@@ -58,7 +58,7 @@ class CheckedQuery(NamedTuple):
 class CheckedWrites(Statement):
     """The writes of a statement, whose first evaluation is `evaluation`. The caller raises `failure`, if any."""
 
-    def __init__(self, connection: SqlConnection, target: Target, operation: str, query: CheckedQuery) -> None:
+    def __init__(self, connection: StatementRunner, target: Target, operation: str, query: CheckedQuery) -> None:
         schema = target.source.schema
         super().__init__(target.table, schema, KINDS[operation], ())
         self._connection, self._target, self._query = connection, target, query

@@ -8,43 +8,29 @@ V2  All tables of a query are read at one snapshot, and so are all queries of a 
 V3  A name that could mean two tables, or two columns, because DuckDB ignores case, is an error and never a guess.
 V4  A statement has its effect or is refused, whether it is given to the connection or to one of its relations.
 """
-import ctypes
-import difflib
 import functools
-import os
 import re
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import asdict, dataclass
+from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Final, Self, cast
-from weakref import WeakKeyDictionary
 
-from kudu_storage._native.base.uninterrupted import finalizer
-from kudu_storage.errors import InvalidArgument, KuduStorageError, WrongType
-from kudu_storage.process.extras import import_duckdb, import_pyarrow
-from kudu_storage.process.temporary_files import private_path
-from kudu_storage.query.binary_strings import BinaryStrings
-from kudu_storage.query.ddl.refusals import may_be_refused, refuse
+from kudu_storage.process.extras import import_duckdb
 from kudu_storage.query.dispatch import Dispatcher, Remainder
-from kudu_storage.query.duckdb_protocol import joined_class, scan_base
-from kudu_storage.query.duckdb_scan import BindWatch, DuckDbScan
-from kudu_storage.query.evaluation import as_registered
+from kudu_storage.query.duckdb_protocol import watched
 from kudu_storage.query.file_types import FileRead, as_asked_for, csv_reads_in
 from kudu_storage.query.interrupts import interruptible
-from kudu_storage.query.planner import Definitions, Planner, copied_values
+from kudu_storage.query.planner import copied_values
 from kudu_storage.query.relations import intercepted, is_relation
-from kudu_storage.query.single_run import bound_when_run, names_pipe, refuse_stored_pipe
-from kudu_storage.query.snapshots import Snapshots
-from kudu_storage.query.source import Catalog, Source
-from kudu_storage.query.spare_cursors import READS_WHOLE, Cursor, SpareCursors
-from kudu_storage.query.sql_text import Kind, Script, SqlStatement, fold, literal, quote, script_of
-from kudu_storage.query.sql_text.columns import column_names
+from kudu_storage.query.runner import Database as Database
+from kudu_storage.query.runner import StatementRunner
+from kudu_storage.query.scannable import Scannable
+from kudu_storage.query.single_run import names_pipe
+from kudu_storage.query.source import Catalog, WritableCatalog
+from kudu_storage.query.spare_cursors import READS_WHOLE
+from kudu_storage.query.sql_text import Kind, fold, literal, quote, script_of
 from kudu_storage.query.sql_text.targets import Write
-from kudu_storage.query.table_names import TableNames
-from kudu_storage.query.writes import OWN_SCHEMAS, Scope, refuse_database_copy, refuse_write
-from kudu_storage.schema.schema import Schema
-lazy from kudu_storage.query.arrow_dataset import SourceDataset
+from kudu_storage.query.writes import refuse_write
+from kudu_storage.table.methods import BlockingTable
 
-_UNKNOWN_TABLE: Final = re.compile(r'Catalog Error: Table with name "?(.+?)"? does not exist.*\n(Did you mean .*\n)?')
 # The methods of a relation that write to the name in their first argument, and the statements that they stand for.
 _RELATION_WRITES: Final = {"create": "CREATE TABLE", "to_table": "CREATE TABLE", "insert_into": "INSERT INTO",
                            "create_view": "CREATE VIEW", "to_view": "CREATE VIEW"}
@@ -55,54 +41,11 @@ _RELATION_RUNS: Final = frozenset({
     "to_arrow_reader", "to_arrow_table", "to_csv", "to_df", "to_dicts", "to_parquet", "write_csv", "write_parquet"})
 # The classes of registered objects that hold their rows, by package and name. Others may run a query.
 _FRAMES: Final = {("pandas", "DataFrame"), ("polars", "DataFrame"), ("pyarrow", "Table"), ("pyarrow", "RecordBatch")}
+# The classes of objects that can be read again, by package and name. DuckDB binds a relation as a part of the query.
+_REPEATABLE: Final = {("pandas", "DataFrame"), ("polars", "DataFrame"), ("duckdb", "DuckDBPyRelation"),
+                      ("pyarrow", "Table"), ("pyarrow", "RecordBatch"), ("pyarrow", "FileSystemDataset"),
+                      ("kudu_storage", "ScanResult")}
 _NAME_PART: Final = re.compile(r'"(?:[^"]|"")*"|[^.]+')
-_KEEP_FOREVER: Final = ctypes.PYFUNCTYPE(None, ctypes.py_object)(("Py_IncRef", ctypes.pythonapi))
-
-
-class Database:
-    """A DuckDB database in memory. Starting one takes many times as long as connecting to it."""
-
-    _pid: int | None = None     # of the process that started it
-
-    def __init__(self, *, may_spill: bool = True) -> None:
-        """Without `may_spill` it writes no temporary files, which would hold encrypted tables in plaintext."""
-        # Python's variables are not tables here: DuckDB would look for them in this module's frames.
-        self.root = import_duckdb().connect(config={"python_enable_replacements": False,
-                                                    "temp_directory": (may_spill and private_path()) or ""})
-        self._pid, self.may_spill = os.getpid(), may_spill
-        # A time without a zone is in UTC, as in schema/cell_rules.py. DuckDB refuses this setting in `config`.
-        self.root.execute("SET GLOBAL TimeZone = 'UTC'")
-        self.stored_names: dict[str, str] = {}      # see TableNames
-        self.schemas = set(OWN_SCHEMAS)             # see writes.Scope
-        self.has_chosen_zone = False                # whether a statement has set the global TimeZone
-        self.definitions = Definitions(self.root)
-        self.spare_cursors = SpareCursors()
-
-    @finalizer
-    def __del__(self, getpid: Callable[[], int] = os.getpid,
-                keep_forever: Callable[[object], object] = _KEEP_FOREVER) -> None:
-        """Keep a forked child from freeing its parent's database: DuckDB would join threads that the child lacks.
-
-        The defaults outlive this module's names at the end of the interpreter.
-        """
-        if self._pid not in (None, getpid()):
-            keep_forever(self.root)
-
-
-@dataclass(frozen=True, slots=True)
-class Writing:
-    """Whether and how a connection writes to Kudu; see `Client.sql()`. Raises InvalidArgument."""
-
-    writable: bool = False
-    dry_run: bool = False
-    check_first: bool = False
-
-    def __post_init__(self) -> None:
-        for name, value in asdict(self).items():
-            if not isinstance(value, bool):
-                raise WrongType(f"{name} must be a bool, not {value!r:.80}", advice="True or False")
-            if value and not self.writable:
-                raise InvalidArgument(f"{name} applies to statements that write, so it requires writable=True")
 
 
 def connect(catalog: Catalog, at: int | None = None) -> SqlConnection:
@@ -110,7 +53,7 @@ def connect(catalog: Catalog, at: int | None = None) -> SqlConnection:
     return SqlConnection(Database(), catalog, at)
 
 
-class SqlConnection:
+class SqlConnection(StatementRunner):
     """A DuckDB connection that knows Kudu's tables by name, and reads them with push-down.
 
     It has all methods of `duckdb.DuckDBPyConnection`. Like that, it serves one thread at a time; `cursor()` returns a
@@ -121,28 +64,6 @@ class SqlConnection:
     It is not an instance of DuckDB's class, and does not look for tables among Python's variables. A temporary table
     hides a Kudu table of the same name that is created later. After a fork, open a new connection.
     """
-
-    def __init__(self, database: Database, catalog: Catalog, at: int | None, strings_as_binary: bool = False,
-                 *, spare: Cursor | None = None, **writing: bool) -> None:
-        self._writing = Writing(**writing)
-        if self._writing.writable and at is not None:
-            raise InvalidArgument("a connection at a fixed snapshot cannot be writable: it would not see its writes",
-                                  advice="upsert_arrow() with the result of a query, to restore earlier rows")
-        self._interrupt_count = 0
-        self._written_count: int | None = None      # if execute() last wrote to Kudu
-        self._cursor = spare or Cursor(database.root.cursor(), Snapshots(at), {})
-        self._connection, self._snapshots = self._cursor.connection, self._cursor.snapshots
-        self._snapshots.restart(at)
-        self._database, self._catalog, self._at = database, catalog, at
-        self._strings_as_binary = strings_as_binary
-        self._is_default_own = True             # see writes.Scope
-        self._has_own_zone = False              # whether a statement has set this connection's TimeZone
-        self._names = TableNames(database.stored_names)
-        self._shadowed: set[str] = set()        # the user's own tables and views, which hide later ones of the catalog
-        self._views = self._cursor.views
-        self._is_read_whole = True              # its relations have left nothing behind that uses the connection
-        self._planner = Planner(self._connection, database.definitions, self._snapshots, self._shadowed)
-        self._values: WeakKeyDictionary[Any, object] = WeakKeyDictionary()      # of the relations' placeholders
 
     def sql(self, query: Any, **options: Any) -> Any:
         """Return a lazy DuckDB relation for a query. `params=` fills placeholders.
@@ -166,7 +87,7 @@ class SqlConnection:
                 self._values[relation] = copied_values(rest.values)
             return intercepted(relation, self._call_relation)
 
-        return Dispatcher(self).run(query, options.pop("params", None), finish)
+        return Dispatcher(self, self.execute).run(query, options.pop("params", None), finish)
 
     query = from_query = sql
     """Other names of sql(), as in DuckDB."""
@@ -174,24 +95,20 @@ class SqlConnection:
     def execute(self, query: Any, parameters: object = None) -> Self:
         """Run a statement, whose rows `fetchall()`, `df()` and the other methods of this connection then return."""
         self._discard_result()
-        Dispatcher(self).run(query, parameters, self._execute)
+        Dispatcher(self, self.execute).run(query, parameters, self._execute)
         return self
 
     def executemany(self, query: Any, parameters: object = None) -> Self:
         """Run a statement once for each set of parameters."""
         self._discard_result()
-        Dispatcher(self).run(query, parameters, functools.partial(self._execute, is_many=True), is_many=True)
+        finish = functools.partial(self._execute, is_many=True)
+        Dispatcher(self, self.execute).run(query, parameters, finish, is_many=True)
         return self
 
     @property
     def rowcount(self) -> int:
         """The number of rows that the last call of execute() or executemany() wrote, or -1."""
         return int(self._connection.rowcount) if self._written_count is None else self._written_count
-
-    def interrupt(self) -> None:
-        """Stop the running statement. Any thread may call this."""
-        self._interrupt_count += 1
-        self._connection.interrupt()
 
     def table(self, table_name: str) -> Any:
         """Return a table as a lazy DuckDB relation. The name is taken as it is, without quotes."""
@@ -203,7 +120,7 @@ class SqlConnection:
     def register(self, view_name: str, python_object: object) -> Self:
         """Make a data frame or another Python object known as a table in this connection."""
         refuse_write(Write("create", [view_name], "view"), self._scope())
-        self._connection.register(view_name, as_registered(python_object, self))
+        self._connection.register(view_name, self._as_registered(python_object))
         self._shadowed.add(fold(view_name))
         self._name_files(view_name, python_object)
         self._database.definitions.outside_names.add(fold(view_name))
@@ -234,18 +151,6 @@ class SqlConnection:
         """Run `CHECKPOINT`, which applies to DuckDB's own databases. Kudu's servers flush by themselves."""
         return self.execute("CHECKPOINT")
 
-    def cursor(self) -> SqlConnection:
-        """Return another connection to the same database. It does not share temporary tables with this one."""
-        return SqlConnection(self._database, self._catalog, self._at, self._strings_as_binary, **asdict(self._writing))
-
-    duplicate = cursor
-    """Another name of cursor(), as in DuckDB."""
-
-    def close(self) -> None:
-        """Close this connection. Its cursors stay open."""
-        self._connection.close()
-        self._views.clear()
-
     def __enter__(self) -> Self:
         return self
 
@@ -262,7 +167,7 @@ class SqlConnection:
         @functools.wraps(member)
         def call(*arguments: Any, **options: Any) -> Any:
             if name == "from_arrow" and arguments:
-                arguments = (as_registered(arguments[0], self), *arguments[1:])
+                arguments = (self._as_registered(arguments[0]), *arguments[1:])
             result = interruptible(lambda: member(*arguments, **options), self._connection)
             if name in ("read_csv", "from_csv_auto", "table_function"):
                 reads = csv_reads_in(script_of(result.sql_query()).statements[0])
@@ -286,30 +191,6 @@ class SqlConnection:
         self._run(script, self._planned(query, values, run) if isinstance(query, str) and not is_many else run,
                   values=None if is_many else values)
 
-    def _run_once(self, statement: SqlStatement, text: str, values: object, start: Callable[[Any], Any],
-                  condition: str = "true", selected: str = "*") -> Any:
-        """Return what `start` makes of a relation for a query that was made of a statement's parts (single_run.py)."""
-        def run() -> Any:
-            relation = bound_when_run(self._connection, text, values, condition, selected)
-            return self._planned_now(text, values, lambda: start(relation))
-
-        return self._run(Script.of(statement.without_target()), run)
-
-    def _unoptimized_plan(self, statement: SqlStatement, tree: dict[str, Any], values: Mapping[str, object]) -> str:
-        return str(self._run(Script.of(statement.without_target()),
-                             lambda: self._planner.unoptimized_plan(tree, values, self._scanned_sources())))
-
-    def _time_zone(self) -> str:
-        return str(self._connection.sql("SELECT current_setting('TimeZone')").fetchall()[0][0])
-
-    def _has_chosen_zone(self, script: Script) -> bool:
-        """Whether the user has said what a time without a zone means, before the script or in it."""
-        return self._has_own_zone or self._database.has_chosen_zone or any(map(_sets_zone, script))
-
-    def _databases_and_schemas(self) -> list[str]:
-        rows = self._connection.sql("SELECT database_name, schema_name FROM duckdb_schemas()").fetchall()
-        return [name for row in rows for name in row]
-
     def _discard_result(self) -> None:
         """Drop the unread rows of the last statement, as the next would. No view can be made while they are pending."""
         self._written_count = None
@@ -319,13 +200,6 @@ class SqlConnection:
         """Let a later call of sql() use DuckDB's connection. The only relation of this one is gone."""
         if self._is_read_whole:
             self._database.spare_cursors.keep(self._cursor)
-
-    def _scope(self) -> Scope:
-        tables = [name for name in self._catalog.names() if fold(name) not in self._shadowed]
-        return Scope(tables, self._database.schemas, self._is_default_own, self._writing.writable)
-
-    def _as_read(self, source: Source) -> Source:
-        return BinaryStrings(source) if self._strings_as_binary else source
 
     def _call_relation(self, relation: Any, method: str, arguments: Sequence[Any], run: Callable[[], Any]) -> Any:
         """Call a method of one of this connection's relations (V4)."""
@@ -371,153 +245,22 @@ class SqlConnection:
         else:
             self._database.definitions.csv_reads.pop(fold(name), None)
 
-    def _planned(self, text: str, values: object, run: Callable[[], Any]) -> Callable[[], Any]:
-        """Return a function for _call() that tells the scans which rows a query needs, and then runs it."""
-        return run if self._snapshots.is_in_call else functools.partial(self._planned_now, text, values, run)
+    def _as_registered(self, given: Any) -> Any:
+        """Return what DuckDB should read for an object of the program, so that an Evaluation learns of its reads."""
+        if not self._writing.writable:
+            return given
+        if isinstance(given, Scannable):
+            table, catalog = cast(Any, given), cast(WritableCatalog, self._catalog)
+            is_own = isinstance(given, BlockingTable) and getattr(table, "name", None) in self._scope().tables \
+                and catalog.open_for_writing(table.name).table._identity == table._identity
+            return self.table(table.name) if is_own else given
+        if any((kind.__module__.lstrip("_").partition(".")[0], kind.__name__) in _REPEATABLE
+               for kind in type(given).__mro__):
+            return given
+        snapshots = self._snapshots
 
-    def _planned_now(self, text: str, values: object, run: Callable[[], Any]) -> Any:
-        self._planner.prepare(text, values, self._scanned_sources())
-        return run()
+        def note_read() -> None:
+            if snapshots.evaluation is not None:
+                snapshots.evaluation.has_read_stream = True
 
-    def _scanned_sources(self) -> dict[str, Source]:
-        return {fold(name): view.source for name, view in self._views.items() if isinstance(view, DuckDbScan)}
-
-    def _call(self, run: Callable[[], Any]) -> Any:
-        """Make a call into DuckDB that may run a query (V2)."""
-        return interruptible(lambda: self._snapshots.call(run, import_duckdb().DuckDBPyRelation), self._connection)
-
-    def _order_if_needed(self, script: Script) -> None:
-        """From now on, read the tables in use in a fixed order if a query depends on it. It may be run again later."""
-        if any(statement.is_by_position for statement in script):
-            self._snapshots.ordered.update(view.source.table_id for view in self._views.values() if view is not None)
-
-    def _checked_writes(self, script: Script, scope: Scope) -> tuple[list[Write], Scope]:
-        """Return the writes to tables and views in memory, and the scope afterwards. Raises ReadOnly, Unsupported."""
-        writes = []
-        for statement in script:
-            if may_be_refused(statement):
-                refuse(statement, self._databases_and_schemas, self._catalog.names)
-            if statement.database_copy is not None:
-                refuse_database_copy(statement.database_copy, scope)
-            refuse_stored_pipe(statement)
-            scope = scope.after(statement)
-            for write in statement.writes:
-                refuse_write(write, scope)
-                if write.what == "schema" and scope.is_own(write.target[:-1]):
-                    self._database.schemas.add(fold(write.target[-1]))
-                elif write.names_table and OWN_SCHEMAS.issuperset(map(fold, write.target[:-1])):
-                    writes.append(write)
-        return writes, scope
-
-    def _run(self, script: Script, run: Callable[[], Any], alias: str | None = None, values: object = None) -> Any:
-        """Prepare for a script's statements, and call `run`. In them, `alias` is the name of a relation."""
-        writes, scope = self._checked_writes(script, self._scope())
-        tables, kinds = scope.tables, {statement.kind for statement in script}
-        for statement in script:
-            self._database.definitions.note(statement, values if statement.placeholders else None)
-        names = {name for statement in script for name in statement.names if alias is None or fold(name) != fold(alias)}
-        calls = {name for statement in script for name in statement.calls}
-        failures = self._update_views(self._names.resolve(names, tables, calls), tables)
-        self._order_if_needed(script)
-        for key in failures.keys() & map(fold, names):
-            if "." in key:      # DuckDB would take the name for that of a file
-                raise failures[key]
-        self._is_default_own |= scope.is_default_own        # also if a later statement fails
-        try:
-            result = self._call(run)
-        except import_duckdb().CatalogException as error:
-            if (missing := _UNKNOWN_TABLE.match(f"{error}\n")) is None:
-                raise
-            if (key := fold(missing[1])) in failures:
-                raise failures[key] from None
-            lines = missing[0].splitlines()[0], _suggestion(key, tables), str(error)[missing.end():]
-            error.args = ("\n".join(lines).rstrip(),)
-            raise
-        except import_duckdb().TransactionException:
-            if Kind.COMMIT in kinds:        # DuckDB has rolled it back.
-                self._end_transaction()
-            raise
-        if Kind.BEGIN in kinds:
-            self._snapshots.set_transaction(is_open=True)
-        elif kinds & {Kind.COMMIT, Kind.ROLLBACK}:
-            self._end_transaction()
-        self._is_default_own = scope.is_default_own
-        for statement in filter(_sets_zone, script):
-            if "global" in statement.words:
-                self._database.has_chosen_zone = "reset" not in statement.words
-            else:
-                self._has_own_zone = "reset" not in statement.words
-        for write in writes:
-            if write.verb == "create":
-                self._shadowed.add(fold(write.target[-1]))
-            elif write.verb == "drop":
-                self._shadowed.discard(fold(write.target[-1]))
-        return result
-
-    def _end_transaction(self) -> None:
-        self._snapshots.set_transaction(is_open=False)
-        self._views.update(dict.fromkeys(self._views))      # It may have undone changes of views, also at COMMIT.
-
-    # -- views ---------------------------------------------------------------------------------------------------------
-    def _update_views(self, wanted: Mapping[str, str | InvalidArgument],
-                      tables: Sequence[str]) -> dict[str, KuduStorageError]:
-        """Bring the views of the wanted tables up to date, and drop those that could be mistaken for a table (V1).
-
-        Returns the errors of the names that have no view, by folded name. They matter only if DuckDB misses one.
-        """
-        for name in list(self._views):
-            if name not in tables or wanted.get(fold(name), name) != name:
-                self._drop_view(name)
-        failures: dict[str, KuduStorageError] = {}
-        for key, meant in wanted.items():
-            if not isinstance(meant, str):
-                failures[key] = meant
-                continue
-            try:
-                source = self._as_read(self._catalog.open(meant))
-            except KuduStorageError as error:
-                failures[key] = error
-                self._drop_view(meant)
-                continue
-            view = self._views.get(meant)
-            if view is not None and _schema_of(view) == source.schema:
-                view.source = source
-            else:
-                self._views[meant] = self._create_view(meant, source)
-        return failures
-
-    def _drop_view(self, name: str) -> None:
-        if name in self._views:
-            del self._views[name]
-            self._connection.execute(f"DROP VIEW IF EXISTS temp.main.{quote(name)}")
-
-    def _create_view(self, name: str, source: Source) -> Any:
-        if (base := scan_base()) is not None:
-            scanned, first = joined_class(DuckDbScan, base)(source, self._snapshots, has_placeholder=True), 2
-            rows = self._connection.from_arrow(scanned)
-        else:
-            import_pyarrow()
-            scanned, first = SourceDataset(source, self._snapshots.current), 1
-            # DuckDB asks a dataset for its schema only once.
-            watch = self._connection.from_arrow(BindWatch(source, self._snapshots))
-            rows = self._connection.from_arrow(scanned).union(watch.filter("false"))
-        columns = ", ".join(f"#{position} AS {quote(column)}"
-                            for position, column in enumerate(column_names(source.schema), first))
-        self._connection.register(name, rows.project(columns))
-        return scanned
-
-
-def _sets_zone(statement: SqlStatement) -> bool:
-    return statement.kind in (Kind.SETTING, Kind.CALL) and fold(".".join(statement.subject)) == "timezone"
-
-
-def _schema_of(view: Any) -> Schema:
-    """Return the columns that a view was made for. That of a spare cursor has no source yet."""
-    return view.source_schema if isinstance(view, DuckDbScan) else cast(Schema, view.source.schema)
-
-
-def _suggestion(missing: str, tables: Sequence[str]) -> str:
-    """Return a hint for an unknown table. DuckDB's own considers only the views that were made so far."""
-    by_key = {fold(name): name for name in tables}
-    close = difflib.get_close_matches(missing, by_key, 1)
-    return f"Did you mean {quote(by_key[close[0]])}?" if close else "SHOW TABLES lists the tables."
+        return watched(given, note_read)

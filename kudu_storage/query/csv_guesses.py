@@ -33,11 +33,11 @@ from kudu_storage.query.file_types import (
     struct_of,
     with_changed_reads,
 )
+from kudu_storage.query.runner import StatementRunner
 from kudu_storage.query.single_run import is_pipe
 from kudu_storage.query.sql_text import SqlStatement, fold, literal, quote, script_of
 from kudu_storage.query.syntax import Query
 from kudu_storage.schema.schema import ColumnSchema
-lazy from kudu_storage.query.connection import SqlConnection
 
 # A folded cell that is no number and no time, and does not stand for a missing value either.
 _WORD: Final = re.compile(r"(?!(null|nil|none|missing|unknown|undefined|n[./]?[adt]\.?|nan|nat|inf|infinity|epoch)$)"
@@ -66,7 +66,7 @@ _SHORTEST, _PRINTED = (
     (f"{_DOUBLE}::VARCHAR", f"printf('%.' || greatest(len({_CELL_DIGITS}) - 1, 0) || 'e', {_DOUBLE})"))
 
 
-def without_guesses(connection: SqlConnection, statement: SqlStatement, text: str, values: Mapping[str, object],
+def without_guesses(connection: StatementRunner, statement: SqlStatement, text: str, values: Mapping[str, object],
                     stored: Collection[ColumnSchema] | None, copies: ExitStack) -> tuple[str, Mapping[str, object]]:
     """Return the query and its values, changed so that no guess about a file drops a line or alters a value."""
     database = connection._database

@@ -21,6 +21,7 @@ from kudu_storage.query.outside_values import places_without_zone
 from kudu_storage.query.rounded_inputs import has_nanoseconds, with_exact_times
 from kudu_storage.query.row_stream import add_outcome
 from kudu_storage.query.row_writer import RowWriter
+from kudu_storage.query.runner import StatementRunner
 from kudu_storage.query.single_run import names_pipe
 from kudu_storage.query.source import WritableCatalog
 from kudu_storage.query.sql_text import Kind, Script, SqlStatement, fold, literal, quote, script_of
@@ -29,7 +30,6 @@ from kudu_storage.query.sql_text.script import TRANSACTION_KINDS
 from kudu_storage.query.writes import OWN_SCHEMAS
 from kudu_storage.schema.plain_values import is_local_time_utc
 from kudu_storage.schema.schema import Schema
-lazy from kudu_storage.query.connection import SqlConnection
 
 
 class Remainder(NamedTuple):
@@ -45,10 +45,10 @@ class Remainder(NamedTuple):
 
 
 class Dispatcher:
-    """Serves one call of a connection."""
+    """Serves one call of a connection. `execute` runs a whole statement in it, as a user's call would."""
 
-    def __init__(self, connection: SqlConnection) -> None:
-        self._connection = connection
+    def __init__(self, connection: StatementRunner, execute: Callable[[Any, object], Any]) -> None:
+        self._connection, self._execute = connection, execute
         self._catalog = cast(WritableCatalog, connection._catalog)      # that of directories is never written
         self._interrupt_count = connection._interrupt_count
 
@@ -75,7 +75,7 @@ class Dispatcher:
         done_count = 0
         try:
             for statement in earlier:
-                self._connection.execute(Script.of(statement)).complete()
+                self._execute(Script.of(statement), None).complete()
                 done_count += 1
                 self._check_interrupt()
             if export_path(last):
@@ -120,7 +120,7 @@ class Dispatcher:
     def _export(self, statement: SqlStatement, value_sets: Any, finish: Callable[[Remainder], Any], *,
                 is_many: bool) -> Any:
         def evaluate(query: str, values: object) -> object:
-            return self._connection.execute(query, values).fetchall()[0][0]
+            return self._execute(query, values).fetchall()[0][0]
 
         result = None
         for given in value_sets:

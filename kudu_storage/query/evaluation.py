@@ -6,23 +6,15 @@ E2  Uses are counted by their binds (query/snapshots.B4), because DuckDB may ser
 E3  A registered object that does not hold its rows may be empty when it is read again, or may read the written table.
 """
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from typing import Any, Final, cast
+from typing import Any, cast
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage._native.columns.filter import BlockFilter
 from kudu_storage._native.columns.picked_rows import rows_except
-from kudu_storage.query.duckdb_protocol import watched
-from kudu_storage.query.scannable import Scannable
-from kudu_storage.query.source import Moment, ReadPoint, Source, WritableCatalog
-from kudu_storage.table.methods import BlockingTable
+from kudu_storage.query.source import Moment, ReadPoint, Source
 from kudu_storage.table.predicates import Predicate
-lazy from kudu_storage.query.connection import SqlConnection
 
 type Key = tuple[Any, ...]
-# The classes of objects that can be read again, by package and name. DuckDB binds a relation as a part of the query.
-_REPEATABLE: Final = {("pandas", "DataFrame"), ("polars", "DataFrame"), ("duckdb", "DuckDBPyRelation"),
-                      ("pyarrow", "Table"), ("pyarrow", "RecordBatch"), ("pyarrow", "FileSystemDataset"),
-                      ("kudu_storage", "ScanResult")}
 
 
 class Evaluation:
@@ -68,24 +60,3 @@ class Evaluation:
         rows = ([row[name] for name in names] for _, row in sorted(self.changed.items()) if row is not None)
         tests = [(names.index(one.column), one.kind, one.cells) for one in predicates]
         yield BlockFilter(read, kept, tests, places).apply(ColumnBlock.from_tuples(read, rows))
-
-
-def as_registered(given: Any, connection: SqlConnection) -> Any:
-    """Return what DuckDB should read for an object of the program, so that an Evaluation learns of it (E3)."""
-    if not connection._writing.writable:
-        return given
-    if isinstance(given, Scannable):
-        table, catalog = cast(Any, given), cast(WritableCatalog, connection._catalog)
-        is_own = isinstance(given, BlockingTable) and getattr(table, "name", None) in connection._scope().tables \
-            and catalog.open_for_writing(table.name).table._identity == table._identity
-        return connection.table(table.name) if is_own else given
-    if any((kind.__module__.lstrip("_").partition(".")[0], kind.__name__) in _REPEATABLE
-           for kind in type(given).__mro__):
-        return given
-    snapshots = connection._snapshots
-
-    def note_read() -> None:
-        if snapshots.evaluation is not None:
-            snapshots.evaluation.has_read_stream = True
-
-    return watched(given, note_read)

@@ -1,27 +1,18 @@
 """Finds the columns of a query that may come from a frame, a file or a parameter, whose times need a zone."""
-import re
-from collections.abc import Collection
 from itertools import takewhile
 from typing import Final
 
+from kudu_storage.query.planner import reads_outside
+from kudu_storage.query.runner import StatementRunner
 from kudu_storage.query.sql_text import Script, SqlStatement, fold
 from kudu_storage.query.syntax import CLOCK_NAMES, call_of
 from kudu_storage.schema.plain_values import is_local_time_utc
-lazy from kudu_storage.query.connection import SqlConnection
 
-_FILE: Final = re.compile(r"(?:^|\.)(?:[ct]sv|parquet|arrows?|xlsx|avro)(?:\.gz|\.zst)?(?:$|\?)|\.(?:nd)?jsonl?\b")
 # These return a time without a zone, but the statement has said which one it is in.
 _IN_KNOWN_ZONE: Final = frozenset({"epoch_ms", "make_timestamp_ms", "make_timestamp_ns", "timezone"})
 
 
-def reads_outside(statement: SqlStatement, outside_names: Collection[str]) -> bool:
-    """Whether a statement may read a file, or a table, a view or a macro that has one of these folded names."""
-    return (any(name.startswith("read_") or name.endswith("_scan") for name in statement.calls)
-            or any(word in outside_names or word.startswith("__duckdb_source") or _FILE.search(word)
-                   for word in statement.words))
-
-
-def places_without_zone(connection: SqlConnection, statement: SqlStatement, query: str, width: int) -> set[int]:
+def places_without_zone(connection: StatementRunner, statement: SqlStatement, query: str, width: int) -> set[int]:
     """Return the places of those of a query's `width` columns in which a time without a zone is ambiguous."""
     if is_local_time_utc() or connection._has_chosen_zone(Script.of(statement)):
         return set()

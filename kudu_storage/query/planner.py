@@ -28,7 +28,6 @@ from kudu_storage.query.estimates import filtered_tables
 from kudu_storage.query.file_types import ColumnNames, FileRead, csv_reads_in, may_read_text_file, names_in
 from kudu_storage.query.join_keys import JOIN_KEYS_MAX, JoinKeys, KeyQuery
 from kudu_storage.query.needed_rows import needed_rows
-from kudu_storage.query.outside_values import reads_outside
 from kudu_storage.query.snapshots import Snapshots
 from kudu_storage.query.source import NeededRows, Source
 from kudu_storage.query.sql_text import Kind, SqlStatement, fold
@@ -66,6 +65,14 @@ _READ_SETTINGS: Final = "SELECT " + ", ".join(f"system.main.current_setting('{na
 _READ_EXPLAIN_OUTPUT: Final = "SELECT system.main.current_setting('explain_output')"
 # Reading the settings takes as long as a small query, so it is left out until such a statement has run.
 _MAY_SET: Final = (Kind.SETTING, Kind.CALL, Kind.OTHER)
+_FILE: Final = re.compile(r"(?:^|\.)(?:[ct]sv|parquet|arrows?|xlsx|avro)(?:\.gz|\.zst)?(?:$|\?)|\.(?:nd)?jsonl?\b")
+
+
+def reads_outside(statement: SqlStatement, outside_names: Collection[str]) -> bool:
+    """Whether a statement may read a file, or a table, a view or a macro that has one of these folded names."""
+    return (any(name.startswith("read_") or name.endswith("_scan") for name in statement.calls)
+            or any(word in outside_names or word.startswith("__duckdb_source") or _FILE.search(word)
+                   for word in statement.words))
 
 
 class Definitions:

@@ -29,6 +29,7 @@ from kudu_storage.query.row_stream import (
     rows_of_values,
     write_rows,
 )
+from kudu_storage.query.runner import StatementRunner
 from kudu_storage.query.single_run import ROW, names_pipe
 from kudu_storage.query.source import Sink, Target, WritableCatalog
 from kudu_storage.query.sql_text import SqlStatement
@@ -36,7 +37,6 @@ from kudu_storage.query.write_checks import check_rows, spool
 from kudu_storage.schema.arrow_types import STORED_TYPE
 from kudu_storage.schema.rules import AUTO_INCREMENTING_NAME
 from kudu_storage.schema.schema import ColumnSchema, Schema
-lazy from kudu_storage.query.connection import SqlConnection
 
 _BATCH_ROWS: Final = 16_384
 # With these, a row of a query may depend on other rows of the same use of its table.
@@ -52,7 +52,7 @@ _IS_EXPORTED_EXACTLY: Final = f"""CASE WHEN contains(typeof({ROW}), ' UHUGEINT')
 class RowWriter:
     """Writes for one statement of a connection. The methods return the number of rows."""
 
-    def __init__(self, connection: SqlConnection, catalog: WritableCatalog, statement: SqlStatement,
+    def __init__(self, connection: StatementRunner, catalog: WritableCatalog, statement: SqlStatement,
                  check_interrupt: Callable[[], None], find_table: Callable[[Sequence[str]], str | None]) -> None:
         self._connection, self._catalog, self._statement = connection, catalog, statement
         self._check_interrupt, self._find_table = check_interrupt, find_table

@@ -18,7 +18,6 @@ from kudu_storage.table.outcomes import WriteReport
 from kudu_storage.table.predicates import Predicate
 from kudu_storage.table.rankings import Ranking
 lazy from kudu_storage.query.ddl import DdlResult, Listing, Statement
-lazy from kudu_storage.query.evaluation import Evaluation
 lazy from kudu_storage.table.trial import TrialTarget
 
 # Writes an Arrow stream to a table with the named row operation, and reports the rejected rows.
@@ -53,11 +52,21 @@ class Moment:
         self.lock = StepLock("the choice of a query's snapshot", held_long=True)
 
 
+class ScanWatcher(Protocol):
+    """Learns of each scan of a query, and may replace its rows. The query of a write has one (evaluation.py)."""
+
+    moment: Moment
+
+    def opened(self, source: Source, columns: Sequence[str], predicates: Sequence[Predicate],
+               at: ReadPoint) -> Iterator[ColumnBlock] | None:
+        """Return the scan's rows if they are not the stored ones."""
+
+
 class ReadPoint:
     """What one query reads. The queries of a transaction share a Moment."""
 
     def __init__(self, timestamp: int | None = None, ordered: Collection[str] = (),
-                 shared: Moment | None = None, evaluation: Evaluation | None = None) -> None:
+                 shared: Moment | None = None, evaluation: ScanWatcher | None = None) -> None:
         self.moment = evaluation.moment if evaluation else shared or Moment(timestamp)
         self.evaluation = evaluation    # if the query is that of a write
         self.ordered = ordered          # the IDs of the tables whose rows the query matches by position

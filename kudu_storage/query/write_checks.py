@@ -9,14 +9,14 @@ from kudu_storage.errors import RowError, RowErrors, RowExists, RowImmutable
 from kudu_storage.process.extras import import_pyarrow
 from kudu_storage.query.dml.row_queries import as_compared_by_kudu
 from kudu_storage.query.row_stream import RowStream
+from kudu_storage.query.runner import StatementRunner
 from kudu_storage.query.source import Target
-from kudu_storage.query.sql_text import quote
+from kudu_storage.query.sql_text import fold, quote, script_of
 from kudu_storage.query.sql_text.columns import column_names
 from kudu_storage.schema.raw_cells import cell_of
 from kudu_storage.table.operations import KINDS
 from kudu_storage.table.outcomes import WriteReport, error_of_row
 from kudu_storage.table.trial import try_stream
-lazy from kudu_storage.query.connection import SqlConnection
 
 _ERRORS_MAX: Final = 1000
 _IN_MEMORY_BYTES_MAX: Final = 64 * MIB
@@ -54,7 +54,7 @@ def spool(schema: Any, *, may_spill: bool) -> Iterator[Spool]:
 
 
 def check_rows(schema: Any, batches: Iterator[Any], table: str, target: Target, operation: str,
-               connection: SqlConnection, check_interrupt: Callable[[], None], keep: Callable[[Any], object]) -> int:
+               connection: StatementRunner, check_interrupt: Callable[[], None], keep: Callable[[Any], object]) -> int:
     """Return the number of rows, and give each batch to `keep`. Raises what writing them now would raise.
 
     The batches may have further columns after those of `schema`.
@@ -85,19 +85,22 @@ def check_rows(schema: Any, batches: Iterator[Any], table: str, target: Target, 
     return report.rows
 
 
-def _refuse_duplicates(cursor: SqlConnection, keys: Any, table: str, target: Target, operation: str) -> None:
+def _refuse_duplicates(cursor: StatementRunner, keys: Any, table: str, target: Target, operation: str) -> None:
     """Raise RowErrors for the keys that the table has already, and for those that are repeated."""
     schema = cursor._as_read(target.source).schema
     names = [quote(name) for name in column_names(schema)[:schema.key_column_count]]
     compared = [as_compared_by_kudu(name, column) for name, column in zip(names, schema.key_columns, strict=False)]
     listed = ", ".join(f"{value} AS k{place}" for place, value in enumerate(compared))
-    cursor.register(_NEW_KEYS, keys.rename_columns(column_names(schema)[:len(names)]))
-    found = cursor.sql(f"""
+    cursor._connection.register(_NEW_KEYS, keys.rename_columns(column_names(schema)[:len(names)]))
+    cursor._shadowed.add(fold(_NEW_KEYS))
+    query = f"""
         SELECT new.* EXCLUDE (n), new.n - 1 + coalesce(old.n, 0) AS rejected, sum(rejected) OVER ()::BIGINT
         FROM (SELECT {listed}, count(*) AS n FROM {quote(_NEW_KEYS)} GROUP BY ALL) AS new
         LEFT JOIN (SELECT {listed}, 1 AS n FROM {quote(table)}) AS old
         USING ({', '.join(f'k{place}' for place in range(len(names)))})
-        WHERE rejected > 0 ORDER BY ALL LIMIT {_ERRORS_MAX}""").to_arrow_table()
+        WHERE rejected > 0 ORDER BY ALL LIMIT {_ERRORS_MAX}"""
+    found = cursor._run(script_of(query), lambda: cursor._connection.sql(query))
+    found = cursor._call(cursor._planned(query, None, found.to_arrow_table))
     if len(found):
         raise RowErrors([_duplicate(found, row, target, operation) for row in range(len(found))],
                         found.columns[-1][0].as_py())
