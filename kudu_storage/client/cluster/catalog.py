@@ -16,6 +16,7 @@ from kudu_storage.client.cluster.masters import (
     RANGE_SPECIFIC_HASH_SCHEMA,
 )
 from kudu_storage.client.cluster.partitioning import Partitions
+from kudu_storage.client.cluster.state import ClusterState
 from kudu_storage.client.cluster.table_changes import TableChange
 from kudu_storage.client.cluster.tables import TableInfo
 from kudu_storage.errors import ClusterError, KuduNotAuthorized, KuduNotFound
@@ -24,7 +25,6 @@ from kudu_storage.schema.builder import without_column_ids
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.evolution import Alterations
 from kudu_storage.table.wire_conditions import VERSION_COLUMN
-lazy from kudu_storage.client.cluster.cluster import Cluster
 
 _log = logging.getLogger(__name__)
 # Between two questions whether the masters are done.
@@ -56,7 +56,7 @@ class ListedServer:
 class Catalog:
     """One client's operations on the master's catalog."""
 
-    def __init__(self, cluster: Cluster) -> None:
+    def __init__(self, cluster: ClusterState) -> None:
         self._cluster = cluster
         self._masters = cluster.masters
 

@@ -19,12 +19,11 @@ from kudu_storage.client.cluster.attempts import PATIENCE_S
 from kudu_storage.client.cluster.consistency import ReadLevel
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.servers import CLOCK, TABLET_SERVER, Servers
-from kudu_storage.client.cluster.tablets import ELECTION_PAUSE_S, Tablet, TabletServer
+from kudu_storage.client.cluster.tablets import ELECTION_PAUSE_S, Locations, Tablet, TabletServer
 from kudu_storage.errors import CallTimeout, ClusterError, KuduNotFound, KuduTimedOut, RemoteError, RpcError
 from kudu_storage.protos import pb
 from kudu_storage.rpc.connection import ClientConnection
 from kudu_storage.rpc.proxy import Answer, CallOptions
-lazy from kudu_storage.client.cluster.cluster import Cluster
 
 LEADER_READS: Final = pb.LeaderReadPB.LEADER_READS
 # Serialized parts of a NewScanRequestPB.
@@ -114,8 +113,8 @@ class LeaderSearch:
         has_missed_leader: A replica has refused the read or failed to respond.
     """
 
-    def __init__(self, cluster: Cluster, tablet: Tablet, level: ReadLevel) -> None:
-        self._checks, self._locations, self._tablet = cluster.leader_checks, cluster.locations, tablet
+    def __init__(self, checks: LeaderChecks, locations: Locations, tablet: Tablet, level: ReadLevel) -> None:
+        self._checks, self._locations, self._tablet = checks, locations, tablet
         self._level, self.has_missed_leader = level, False
         self._may_be_outdated = tablet.is_from_token        # The master may have named its leader long ago.
         self._master_patience_s = PATIENCE_S

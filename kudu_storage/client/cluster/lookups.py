@@ -100,7 +100,7 @@ class Lookup:
             one_row, flags = self._form.one_row, _FLAGS
         if one_row is not self._form.linearizable_row and cluster.propagation.awaited_write(tablet, server):
             return None     # Without a read barrier, it must wait for our last write (cluster/tablet_scan.S5).
-        propagated = cluster.propagation.timestamp_for(tablet, server)
+        propagated = cluster.propagation.timestamp_for(tablet, server, cluster.latest_timestamp)
         request = one_row.request(tablet.id, keys.distinct[0], propagated, cluster.authz_token(self._table.id))
         try:
             attempt = Attempt(route.channel, server, _SCAN, request, self._timeout_s, required_flags=flags,

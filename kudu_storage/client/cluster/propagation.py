@@ -5,6 +5,7 @@ its clock, so one server with a wrong clock would lock its clients out of all ot
 only the timestamp of this client's last write to the tablet, which still lets the client read its own writes.
 """
 import logging
+from collections.abc import Awaitable, Callable
 from typing import Final
 
 from kudu_storage.client.cluster import statuses
@@ -12,7 +13,6 @@ from kudu_storage.common.hybrid_clock import AHEAD_US_MAX
 from kudu_storage.common.hybrid_time import to_micros
 from kudu_storage.errors import ClusterError, RpcError
 from kudu_storage.protos import pb
-lazy from kudu_storage.client.cluster.cluster import Cluster
 lazy from kudu_storage.client.cluster.tablets import Tablet, TabletServer
 
 _REMEMBERED_S: Final = 60.0     # then the latest timestamp is tried again
@@ -20,8 +20,8 @@ _log = logging.getLogger(__name__)
 
 
 class Propagation:
-    def __init__(self, cluster: Cluster) -> None:
-        self._cluster = cluster
+    def __init__(self, time: Callable[[], float], clock_of: Callable[[TabletServer], Awaitable[int]]) -> None:
+        self._time, self._clock_of = time, clock_of
         self.last_writes: dict[str, int] = {}           # timestamps by tablet id; the clients of a node share them
         self._behind_until: dict[str, float] = {}       # times of the loop by server uuid
         self.holders: dict[str, tuple[str, int]] = {}   # by tablet id: a server, and a write that it is known to have
@@ -35,11 +35,11 @@ class Propagation:
         written = self.last_writes.get(tablet.id, 0)
         return 0 if self.holders.get(tablet.id) == (server.uuid, written) else written
 
-    def timestamp_for(self, tablet: Tablet, server: TabletServer) -> int:
-        """The propagated timestamp of the next request; 0 for none."""
+    def timestamp_for(self, tablet: Tablet, server: TabletServer, latest: int) -> int:
+        """Return the propagated timestamp of the next request, or 0. `latest` is the latest one observed."""
         if self._behind_until and self._is_behind(server):
             return self.last_writes.get(tablet.id, 0)
-        return self._cluster.latest_timestamp
+        return latest
 
     async def was_too_far_ahead(self, timestamp: int, status: pb.AppStatusPB, tablet: Tablet,
                                 server: TabletServer) -> bool:
@@ -50,7 +50,7 @@ class Propagation:
         if status.code != statuses.INVALID_ARGUMENT or timestamp <= self.last_writes.get(tablet.id, 0):
             return False
         try:
-            ahead_us = to_micros(timestamp) - to_micros(await self._cluster.clock_of(server))
+            ahead_us = to_micros(timestamp) - to_micros(await self._clock_of(server))
         except (RpcError, ClusterError):
             return False
         if ahead_us <= AHEAD_US_MAX // 2:       # half: the server's clock has run on since it refused
@@ -59,8 +59,8 @@ class Propagation:
             _log.warning("the clock of tablet server %s is %.0f s behind a timestamp from another server; requests to "
                          "it are not ordered after those to other tablets; check the clocks with `cluster ksck`",
                          server.address, ahead_us / 1e6)
-        self._behind_until[server.uuid] = self._cluster.time() + _REMEMBERED_S
+        self._behind_until[server.uuid] = self._time() + _REMEMBERED_S
         return True
 
     def _is_behind(self, server: TabletServer) -> bool:
-        return self._cluster.time() < self._behind_until.get(server.uuid, 0.0)
+        return self._time() < self._behind_until.get(server.uuid, 0.0)

@@ -147,8 +147,8 @@ class TabletScan:
         self._refusing = refusing
         self._search: LeaderSearch | None = None    # while the scan needs the leader
         if spec.selection == LEADER_ONLY and spec.snapshot is None:
-            self._search = LeaderSearch(cluster, tablet, ReadLevel.CONFIRMED if spec.level is ReadLevel.LOCAL
-                                        and not spec.is_local else spec.level)
+            level = ReadLevel.CONFIRMED if spec.level is ReadLevel.LOCAL and not spec.is_local else spec.level
+            self._search = LeaderSearch(cluster.leader_checks, cluster.locations, tablet, level)
         self._ahead: _ScanCall | None = None        # the RPC whose response has not been taken yet
         self._keep_alive: KeepAlive | None = None
         self._over = False
@@ -518,7 +518,7 @@ class TabletScan:
         if spec.is_local and spec.read_mode == LATEST:      # A later timestamp could not be reached without a majority.
             self._propagated = propagation.last_writes.get(self.tablet.id, 0)
         else:
-            self._propagated = propagation.timestamp_for(self.tablet, server)
+            self._propagated = propagation.timestamp_for(self.tablet, server, self._cluster.latest_timestamp)
         if self._propagated:
             new.propagated_timestamp = self._propagated
         new.order_mode = _ORDERED if spec.by_key else _UNORDERED

@@ -25,6 +25,7 @@ from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.direct_calls import DIRECT_S
 from kudu_storage.client.cluster.retry_policy import Next, after_call, after_tablet_error
 from kudu_storage.client.cluster.servers import TABLET_SERVER
+from kudu_storage.client.cluster.state import ClusterState
 from kudu_storage.client.cluster.tables import TableInfo
 from kudu_storage.client.cluster.tablets import Route, Tablet, TabletMap, TabletServer
 from kudu_storage.client.cluster.write_conditions import CONDITIONAL_WRITES, BatchConditions, Extra
@@ -36,7 +37,6 @@ from kudu_storage.rpc.core.framing import Buffer, Method
 from kudu_storage.table.atomic_batch import not_atomic
 from kudu_storage.table.conditions import EVERY_ROW, Cells
 from kudu_storage.table.wire_conditions import cells_of
-lazy from kudu_storage.client.cluster.cluster import Cluster
 
 _WRITE: Final = Method(TABLET_SERVER, "Write")
 UNCOVERED: Final = "No tablet covering the requested range partition"
@@ -97,7 +97,7 @@ class SentWrite:
 class Writer:
     """Sends one client's writes."""
 
-    def __init__(self, cluster: Cluster) -> None:
+    def __init__(self, cluster: ClusterState) -> None:
         self._cluster = cluster
         # the writes that were given up and have no response yet, with the ids of their tablets
         self._overdue: dict[Attempt, str] = {}
@@ -151,7 +151,7 @@ class Writer:
             # Only the coroutine observes the timeout, and it may take over as late as DIRECT_S.
             if timeout_s < DIRECT_S or (self._overdue and route.tablet.id in self._overdue.values()):
                 return None
-            propagated = cluster.propagation.timestamp_for(route.tablet, route.server)
+            propagated = cluster.propagation.timestamp_for(route.tablet, route.server, cluster.latest_timestamp)
             extra = _PLAIN if conditions is None else conditions.extra(route.part)
             message = _write_request(table, route.tablet, route.part, propagated, cluster.authz_token(table.id), extra)
             request = cluster.request_ids.begin()
@@ -279,7 +279,7 @@ class Writer:
             elif (leader := await cluster.locations.leader_of(tablet, deadline, what)) is not None:
                 if deadline.is_given_up():
                     raise deadline.expired(what)
-                server, propagated = leader, cluster.propagation.timestamp_for(tablet, leader)
+                server, propagated = leader, cluster.propagation.timestamp_for(tablet, leader, cluster.latest_timestamp)
                 added = instead.get(server.uuid, extra)
                 message = _write_request(table, tablet, part, propagated, cluster.authz_token(table.id), added)
                 calling = call_leader(cluster.servers, cluster.locations, tablet, server, _WRITE, message, deadline,
