@@ -9,14 +9,13 @@ from kudu_servers.node.local_reads import MISS, LocalReader
 from kudu_storage.background.blocking import in_thread
 from kudu_storage.client import aio
 from kudu_storage.client.base_client import BaseClient
-from kudu_storage.client.client import Client
+from kudu_storage.client.client import Client, Table
 from kudu_storage.client.cluster.cluster import Cluster
 from kudu_storage.client.cluster.consistency import Consistency, ReadLevel, read_level
 from kudu_storage.client.cluster.direct_calls import DirectCall, complete
 from kudu_storage.client.cluster.tables import TableInfo
 from kudu_storage.client.open_table import OpenTable
 from kudu_storage.client.settings import ClientSettings
-from kudu_storage.client.table import Table
 from kudu_storage.common.arguments import values_in
 from kudu_storage.common.times import Duration
 from kudu_storage.table.key_ranges import WantedRange
@@ -29,6 +28,8 @@ _LOCAL: Final = ReadLevel.LOCAL
 
 class _Lookups(OpenTable):
     """What the blocking and the asyncio table share."""
+
+    client: Any     # The node's, or a plain client if the table was unpickled.
 
     @cached_property
     def _local(self) -> LocalReader:
@@ -135,11 +136,11 @@ class _NodeClient(BaseClient):
         return list(map(str, self.home.masters()))
 
     @property
-    def settings(self) -> ClientSettings:
+    def settings(self) -> ClientSettings[BaseClient]:
         return replace(self._settings, masters=tuple(self.master_addrs))
 
     @settings.setter
-    def settings(self, settings: ClientSettings) -> None:
+    def settings(self, settings: ClientSettings[BaseClient]) -> None:
         self._settings = settings
 
     def _new_cluster(self) -> Cluster:
@@ -174,6 +175,6 @@ class AsyncNodeClient(_NodeClient, aio.Client):
         return AsyncNodeTable(self, info)
 
 
-def _reopened(settings: ClientSettings, name: str, table_id: str) -> NodeTable:
+def _reopened(settings: ClientSettings[Client], name: str, table_id: str) -> NodeTable:
     client = settings.shared_client()
     return NodeTable(client, client.open_table(name, table_id).info)

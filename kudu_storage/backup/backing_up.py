@@ -40,8 +40,8 @@ from kudu_storage.fs.files.key_providers import provider_of
 from kudu_storage.fs.files.presence import is_dir
 from kudu_storage.fs.object_stores.paths import Location, RemotePath, root_of
 from kudu_storage.process.extras import import_pyarrow
+lazy from kudu_storage.client.client import Table
 lazy from kudu_storage.client.cluster.tablets import Tablet
-lazy from kudu_storage.client.table import Table
 
 _TABLETS_AT_ONCE: Final = 4
 _BATCH_BYTES: Final = ROW_GROUP_BYTES // 2

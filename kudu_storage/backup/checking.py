@@ -15,8 +15,8 @@ from kudu_storage.common.times import duration_text
 from kudu_storage.errors import ClusterError, NotFound
 from kudu_storage.protos import pb
 lazy from kudu_storage.backup.encryption import Keys
+lazy from kudu_storage.client.client import Table
 lazy from kudu_storage.client.cluster.cluster import Cluster
-lazy from kudu_storage.client.table import Table
 lazy from kudu_storage.fs.object_stores.paths import Location
 
 _log = logging.getLogger(__name__)

@@ -33,8 +33,7 @@ from kudu_storage.errors import (
     KuduNotSupported,
 )
 from kudu_storage.table.row_digest import RowDigest
-lazy from kudu_storage.client.client import Client
-lazy from kudu_storage.client.table import Table
+lazy from kudu_storage.client.client import Client, Table
 
 _LOOK_EVERY_S: Final = 0.05     # half of a copy's pause between rounds
 

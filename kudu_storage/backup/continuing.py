@@ -18,7 +18,7 @@ from kudu_storage.errors import CheckpointExpired, KuduInvalidArgument, NotFound
 from kudu_storage.fs.files.key_providers import provider_of
 from kudu_storage.fs.object_stores.paths import Location, root_of
 from kudu_storage.schema.schema import Schema
-lazy from kudu_storage.client.table import Table
+lazy from kudu_storage.client.client import Table
 
 
 def backup_checkpoint(directory: str | os.PathLike[str], table_name: str | None = None, *,

@@ -34,9 +34,8 @@ from kudu_storage.errors import (
 from kudu_storage.schema.schema import ColumnSchema, Schema
 from kudu_storage.schema.types import BY_NAME
 from kudu_storage.table.result import ScanResult
-lazy from kudu_storage.client.client import Client
+lazy from kudu_storage.client.client import Client, Table
 lazy from kudu_storage.client.cluster.tables import TableInfo
-lazy from kudu_storage.client.table import Table
 
 # The state grows with the source's tablets, and only one row is written atomically, so it is spread over several cells.
 _CELL_BYTES: Final = 64_000

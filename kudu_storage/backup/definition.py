@@ -15,9 +15,8 @@ from kudu_storage.protos import pb
 from kudu_storage.schema.partition import Partition
 from kudu_storage.schema.schema import Schema
 lazy from kudu_storage.changes.checkpoints import Bounds
-lazy from kudu_storage.client.client import Client
+lazy from kudu_storage.client.client import Client, Table
 lazy from kudu_storage.client.cluster.cluster import Cluster
-lazy from kudu_storage.client.table import Table
 
 Step = pb.AlterTableRequestPB.Step
 _RANGES_PER_ALTERATION: Final = 16

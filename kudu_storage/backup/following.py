@@ -59,9 +59,8 @@ from kudu_storage.schema.schema import Schema
 from kudu_storage.table.wire_conditions import VERSION_COLUMN
 lazy from kudu_storage.changes.checkpoints import Bounds
 lazy from kudu_storage.changes.events import Event
-lazy from kudu_storage.client.client import Client
+lazy from kudu_storage.client.client import Client, Table
 lazy from kudu_storage.client.cluster.tables import TableInfo
-lazy from kudu_storage.client.table import Table
 
 # The errors that another attempt would only repeat.
 _FINAL: Final = frozenset({statuses.NOT_FOUND, statuses.NOT_SUPPORTED, statuses.INVALID_ARGUMENT, statuses.CORRUPTION,

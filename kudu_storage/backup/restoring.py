@@ -29,10 +29,9 @@ from kudu_storage.fs.files.key_providers import provider_of
 from kudu_storage.fs.object_stores.paths import Location, root_of
 from kudu_storage.process.extras import import_pyarrow
 from kudu_storage.protos import pb
-lazy from kudu_storage.client.client import Client
+lazy from kudu_storage.client.client import Client, Table
 lazy from kudu_storage.client.cluster.cluster import Cluster
 lazy from kudu_storage.client.cluster.tables import TableInfo
-lazy from kudu_storage.client.table import Table
 
 _CLEAN_UP_S: Final = 10.0
 _log = logging.getLogger(__name__)

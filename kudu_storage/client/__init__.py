@@ -6,6 +6,9 @@
 
 Schemas and constants are cheap to import. The modules that talk to servers are loaded on first use.
 """
+import sys
+from types import ModuleType
+
 from kudu_storage.client.errors import (
     KuduBadStatus,
     KuduException,
@@ -49,8 +52,7 @@ from kudu_storage.schema.builder import (
 )
 from kudu_storage.schema.schema import ColumnSchema, Schema
 from kudu_storage.table.schemas import schema_builder_from
-lazy from kudu_storage.client import client, compat, errors, schema, util, version
-lazy from kudu_storage.client.as_kudu import install_as_kudu
+lazy from kudu_storage.client import as_kudu, client, compat, errors, schema, util, version
 lazy from kudu_storage.client.client import (
     CLIENT_SUPPORTS_DECIMAL,
     CLIENT_SUPPORTS_PANDAS,
@@ -184,3 +186,12 @@ __all__ = [
     "varchar",
     "version",
 ]
+
+
+def install_as_kudu() -> ModuleType:
+    """Make `import kudu` in this process import this package in place of kudu-python.
+
+    Call it before the first `import kudu`. Constants are numbers there, and schemas are refused where kudu-python
+    refuses them, in build(). Clients get `strict_values=False` by default.
+    """
+    return as_kudu.install(sys.modules[__name__])

@@ -31,7 +31,7 @@ from kudu_storage.client.cluster.table_scan import TableScan
 from kudu_storage.client.cluster.tables import TableInfo
 from kudu_storage.client.direct_writes import DirectWrite
 from kudu_storage.client.locations import TabletServerInfo
-from kudu_storage.client.open_table import OpenTable, required_timeout
+from kudu_storage.client.open_table import ConnectedTable, required_timeout
 from kudu_storage.client.partitioning import Partitioning
 from kudu_storage.client.refused_rows import outcomes_of
 from kudu_storage.client.scanner import BaseScanner
@@ -266,7 +266,7 @@ class Scanner(BaseScanner["Table"], AsyncScanReads):
 
 
 @with_defaults(AsyncTableMethods, timeout=30.0)
-class Table(OpenTable, AsyncTableMethods[Scanner]):
+class Table(ConnectedTable, AsyncTableMethods[Scanner]):
     """An open table, created by Client.table(). Concurrent single-row writes are batched automatically.
 
     Their `timeout` is the client's `write_timeout` by default. Any other is 30 seconds.

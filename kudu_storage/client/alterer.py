@@ -18,7 +18,6 @@ from kudu_storage.schema.records import Record
 from kudu_storage.schema.rules import COMPRESSIONS, ENCODINGS
 from kudu_storage.schema.schema import AUTO_INCREMENTING_NAME, ColumnSchema, PartialRow
 from kudu_storage.table.wire_conditions import VERSION_COLUMN
-lazy from kudu_storage.client.table import Table
 
 # kudu.master.AlterTableRequestPB.StepType
 _ADD_COLUMN, _DROP_COLUMN, _RENAME_COLUMN, _ALTER_COLUMN, _ADD_RANGE, _DROP_RANGE = range(1, 7)
@@ -224,22 +223,6 @@ class TableChanges:
         if ADD_DROP_RANGE_PARTITIONS in features:
             schema.to_pb(request.schema)
         return sorted(features)
-
-
-class TableAlterer(TableChanges):
-    """Collects alterations of a table, which alter() applies. Created by Client.new_table_alterer()."""
-
-    def __init__(self, table: Table) -> None:
-        super().__init__(table)
-        self._table = table
-
-    def alter(self) -> Table:
-        """Apply the alterations, and return the table opened with its new schema.
-
-        If the response is lost, the call may raise even though the table was altered. Open the table again then.
-        """
-        self._require_changes()
-        return self._table.client.alter_table(self._table, self.put)
 
 
 def _put_new_column(spec: ColumnSpec, step: pb.AlterTableRequestPB.Step) -> ColumnSchema:

@@ -4,8 +4,7 @@ import sys
 import types
 from typing import Final
 
-lazy from kudu_storage import client
-lazy from kudu_storage.schema import row_values
+from kudu_storage.schema import row_values
 
 _MODULES: Final = ("client", "compat", "errors", "schema", "util", "version")
 # Constants are words in kudu_storage.client, and these numbers in kudu-python.
@@ -20,12 +19,8 @@ _NUMBERS: Final = {
 }
 
 
-def install_as_kudu() -> types.ModuleType:
-    """Make `import kudu` in this process import this package in place of kudu-python.
-
-    Call it before the first `import kudu`. Constants are numbers there, and schemas are refused where kudu-python
-    refuses them, in build(). Clients get `strict_values=False` by default.
-    """
+def install(client: types.ModuleType) -> types.ModuleType:
+    """Register a copy of the client's package, and of its public modules, under the name `kudu`."""
     kudu = types.ModuleType("kudu", client.__doc__)
     kudu.__path__ = []
     vars(kudu).update({name: getattr(client, name) for name in client.__all__}, **_NUMBERS)

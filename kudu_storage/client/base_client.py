@@ -24,14 +24,13 @@ from kudu_storage.schema.schema import Schema
 from kudu_storage.table.conditions import version_column_in
 from kudu_storage.table.evolution import alterations_to_open, for_a_new_table
 from kudu_storage.table.wire_conditions import VERSION_COLUMN
-lazy from kudu_storage.client.client import Client
 lazy from kudu_storage.rpc.certificate_files import Tls
 
 
 class BaseClient:
     """The base of both clients. `worker_class` reads this client's pickled scan tokens in other processes."""
 
-    def __init__(self, worker_class: type[Client], masters: str | Iterable[str], admin_timeout_s: float,
+    def __init__(self, worker_class: type[BaseClient], masters: str | Iterable[str], admin_timeout_s: float,
                  rpc_timeout_s: float, *, sasl_protocol_name: str | None = None, require_authentication: bool = False,
                  encryption_policy: int = 0, jwt: str | None = None,
                  trusted_certificates: Iterable[str | bytes] | None = None, strict_values: bool | None = None,
@@ -43,7 +42,7 @@ class BaseClient:
         self._options = connection_options(
             require_authentication=require_authentication, encryption_policy=encryption_policy, jwt=jwt,
             trusted_certificates=trusted_certificates, sasl_protocol_name=sasl_protocol_name, tls=tls)
-        self.settings = ClientSettings(
+        self.settings: ClientSettings[BaseClient] = ClientSettings(
             worker_class, tuple(self.master_addrs), admin_timeout_s * 1000, rpc_timeout_s * 1000, sasl_protocol_name,
             bool(require_authentication), encryption_policy, trusted_certificates, has_jwt=bool(jwt),
             strict_values=strict_values, tls=tls)

@@ -7,18 +7,18 @@ from kudu_storage.background.tasks import start_task
 from kudu_storage.changes.events import Event
 from kudu_storage.changes.iterator import ChangeStream, positive_seconds
 from kudu_storage.changes.rounds import Rounds
+from kudu_storage.client.blocking_client import BlockingOpenTable
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.change_feed import ChangeFeed
 from kudu_storage.client.keep_alive_thread import keep_alive_thread_of
+from kudu_storage.client.open_table import ConnectedTable
 from kudu_storage.common.pacer import Pacer
 from kudu_storage.common.times import Duration
-lazy from kudu_storage.client import aio
-lazy from kudu_storage.client.table import Table
 
 _closing: set[asyncio.Task[None]] = set()
 
 
-def _feed_of(table: Table | aio.Table, since: str | None, follow: bool, timeout: Duration,
+def _feed_of(table: ConnectedTable, since: str | None, follow: bool, timeout: Duration,
              poll_interval: Duration) -> ChangeFeed:
     return ChangeFeed(table.client.cluster, table.info, Rounds(table.id, table.name, since, follow=follow),
                       timeout_s=positive_seconds(timeout, "timeout"),
@@ -28,7 +28,7 @@ def _feed_of(table: Table | aio.Table, since: str | None, follow: bool, timeout:
 class TableChangeStream(ChangeStream):
     """The change stream of the synchronous client."""
 
-    def __init__(self, table: Table, since: str | None, follow: bool, timeout: Duration,
+    def __init__(self, table: BlockingOpenTable, since: str | None, follow: bool, timeout: Duration,
                  poll_interval: Duration) -> None:
         self._client = table.client
         self._feed = _feed_of(table, since, follow, timeout, poll_interval)
@@ -68,7 +68,7 @@ class AsyncChangeStream:
     An error or a cancellation loses no event: the next call continues.
     """
 
-    def __init__(self, table: aio.Table, since: str | None, follow: bool, timeout: Duration,
+    def __init__(self, table: ConnectedTable, since: str | None, follow: bool, timeout: Duration,
                  poll_interval: Duration) -> None:
         self._is_closed = True      # for __del__, should an argument be invalid
         self._client, self._loop = table.client, asyncio.get_running_loop()

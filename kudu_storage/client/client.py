@@ -1,28 +1,28 @@
-"""The synchronous client for a Kudu cluster, with the API of kudu-python's `kudu.client`.
+"""The synchronous client for a Kudu cluster and its tables, with the API of kudu-python's `kudu.client`.
 
     client = kudu.connect("127.0.0.1", 7051)
     table = client.table("metrics")
     table.upsert_arrow(frame)
 """
 import datetime
-import os
 import sys
-from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping, Sequence
-from concurrent.futures import Future
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
-from typing import Any, Final, Self
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final, NoReturn, Self
 
-from kudu_storage._native.base.uninterrupted import uninterrupted
-from kudu_storage.client.alterer import TableAlterer
-from kudu_storage.client.base_client import BaseClient
-from kudu_storage.client.cluster.cluster import Cluster
-from kudu_storage.client.cluster.consistency import Consistency
-from kudu_storage.client.cluster.deadlines import Deadline
-from kudu_storage.client.cluster.direct_calls import DirectCall
+from kudu_storage._native.columns.block import ColumnBlock
+from kudu_storage.client.alterer import TableChanges
+from kudu_storage.client.arrow_writes import write_frame
+from kudu_storage.client.blocking_client import BlockingClient, BlockingOpenTable
+from kudu_storage.client.cluster.consistency import Consistency, ReadLevel, read_level
 from kudu_storage.client.cluster.tables import TableInfo
+from kudu_storage.client.direct_writes import DirectWrite
 from kudu_storage.client.locations import Replica, TokenTablet
 from kudu_storage.client.locations import TabletServerInfo as TabletServer
+from kudu_storage.client.open_table import Column, required_timeout
 from kudu_storage.client.operations import (
+    BY_KIND,
     Delete,
     DeleteIgnore,
     Insert,
@@ -34,24 +34,42 @@ from kudu_storage.client.operations import (
     WriteOperation,
 )
 from kudu_storage.client.partitioning import EXCLUSIVE_BOUND, INCLUSIVE_BOUND, Partitioning, RangePartition
+from kudu_storage.client.refused_rows import outcomes_of
 from kudu_storage.client.scanner import RowBatch, Scanner
-from kudu_storage.client.session import KuduError, Session, dropped_error
-from kudu_storage.client.shared_loop import SharedLoop
-from kudu_storage.client.table import Column, Table
+from kudu_storage.client.session import KuduError, Session, dropped_error, sessions_of
+from kudu_storage.client.table import _reopened
 from kudu_storage.client.time_delta import TimeDelta
 from kudu_storage.client.tokens import ScanToken, ScanTokenBuilder, scanner_of
 from kudu_storage.common.hybrid_time import hybrid_time_of
+from kudu_storage.common.times import Duration
 from kudu_storage.errors import KuduBadStatus
-from kudu_storage.process.forks import PerProcess, process_lock
-from kudu_storage.process.process_end import Finalizer, is_clean_exit
-from kudu_storage.process.weak_members import WeakMembers
+from kudu_storage.process.forks import PerProcess
+from kudu_storage.process.process_end import is_clean_exit
 from kudu_storage.protos import pb
+from kudu_storage.query.scannable import Scannable
 from kudu_storage.rpc.certificate_files import Tls
+from kudu_storage.schema.records import Record
+from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.schema import PartialRow, Schema
+from kudu_storage.table.key_ranges import WantedRange
+from kudu_storage.table.methods import At, BlockingTable, with_defaults
+from kudu_storage.table.missing_columns import Columns
+from kudu_storage.table.outcomes import WriteReport
 from kudu_storage.table.predicates import Predicate
-lazy from kudu_storage.client.sql_catalog import WritableClusterCatalog
+from kudu_storage.table.protocols import TableProtocol
+from kudu_storage.table.result import Row, object_of
+from kudu_storage.table.row_changes import RowChange
+from kudu_storage.table.row_writes import Outcomes, RowRequest, TableBase
+lazy from kudu_storage.changes import ChangeStream
+lazy from kudu_storage.client.change_stream import TableChangeStream
+lazy from kudu_storage.client.dry_run import destination_of
+lazy from kudu_storage.client.scan_source import TableSource
+lazy from kudu_storage.client.sql_ddl import run_ddl
 lazy from kudu_storage.query.connection import Database, SqlConnection
+lazy from kudu_storage.query.ddl import DdlResult, Listing, Statement
 lazy from kudu_storage.query.lost_effects import run_alone
+lazy from kudu_storage.query.source import Source, Target
+lazy from kudu_storage.table.predicates import Predicates
 
 ENCRYPTION_OPTIONAL, ENCRYPTION_REQUIRED_REMOTE, ENCRYPTION_REQUIRED = range(3)
 FLUSH_AUTO_SYNC, FLUSH_AUTO_BACKGROUND, FLUSH_MANUAL = "sync", "background", "manual"
@@ -60,9 +78,10 @@ LEADER_ONLY, CLOSEST_REPLICA, FIRST_REPLICA = "leader", "closest", "first"
 CLIENT_SUPPORTS_DECIMAL: Final = True
 CLIENT_SUPPORTS_PANDAS: Final = True
 Tablet = TokenTablet
+_TIMEOUT_S: Final = 30.0
 
 
-class Client(BaseClient):
+class Client(BlockingClient):
     """A synchronous client for a Kudu cluster. It can be shared between threads, as can its tables and sessions.
 
     A forked child may use it, and its sessions start empty. So may `atexit` functions and signal handlers, but a
@@ -97,60 +116,14 @@ class Client(BaseClient):
             strict_values=strict_values, tls=tls)
         if negotiation_timeout_ms is not None:
             self._options = replace(self._options, connect_s=negotiation_timeout_ms / 1000)
-        self._sessions: WeakMembers[Session] = WeakMembers()
         self._database = PerProcess(_new_database)      # of sql(), because DuckDB's threads do not survive a fork
-        self._row_estimates: dict[str, tuple[float, int | None]] = {}       # see scan_source.py
+        self._row_estimates = {}
         self._set_up()
         try:
             self.run(self._connect())
         except BaseException:
             self._finalizer()       # a traceback keeps this object alive, and would keep its sockets open
             raise
-
-    # -- how -----------------------------------------------------------------------------------------------------------
-    def _set_up(self, latest_timestamp: int = 0) -> None:
-        """Make a loop and a core for this process: the sockets that a fork inherits are its parent's."""
-        self._loop = SharedLoop()
-        self._cluster = self._loop.run(_called(self._new_cluster))
-        self._cluster.observe(latest_timestamp)
-        self._finalizer = Finalizer(self, _end, self._loop, self._cluster, os.getpid())
-        self._pid = os.getpid()     # last: other threads read it without a lock
-
-    @property
-    def cluster(self) -> Cluster:
-        """The asynchronous core that does the work, on the client's own event loop. For internal use."""
-        if os.getpid() != self._pid:
-            with uninterrupted, process_lock():
-                if os.getpid() != self._pid:
-                    self._set_up(self._cluster.latest_timestamp)
-        return self._cluster
-
-    @property
-    def is_shut_down(self) -> bool:
-        """Whether the exit of the interpreter has closed the client for good. Finalizers may still call it then."""
-        return self._loop.is_closed
-
-    def run[Result](self, work: Coroutine[Any, Any, Result]) -> Result:
-        """Run a coroutine on the client's event loop and return its result. For internal use."""
-        _ = self.cluster
-        return self._loop.run(work)
-
-    def _run_direct[Result](self, call: DirectCall[Result]) -> Result:
-        """Like run(), for an operation that usually takes one RPC."""
-        _ = self.cluster
-        return self._loop.run_direct(call)
-
-    def start[Result](self, work: Coroutine[Any, Any, Result]) -> Future[Result]:
-        """Start a coroutine on the client's event loop without waiting for it. For internal use."""
-        _ = self.cluster
-        return self._loop.start(work)
-
-    def _admin[Result](self, act: Callable[[Deadline], Awaitable[Result]]) -> Result:
-        """Run `act` with the timeout for admin operations, and return its result."""
-        async def timed() -> Result:
-            return await act(self._deadline())
-
-        return self.run(timed())
 
     def close(self) -> None:
         """Flush all sessions and close all connections. A client that is used again reconnects.
@@ -166,7 +139,7 @@ class Client(BaseClient):
             return
         dropped = dropped_error(self)
         failures: list[KuduBadStatus] = [] if dropped is None or after_exception else [dropped]
-        for session in self._sessions:
+        for session in sessions_of(self):
             try:
                 if after_exception:
                     session.abandon()
@@ -241,10 +214,6 @@ class Client(BaseClient):
         """Drop a table with all its rows. Raises KuduNotFound if it does not exist."""
         self._admin(lambda deadline: self.cluster.catalog.delete(table_name, deadline))
 
-    def soft_delete_table(self, table_name: str, reserve_seconds: int | None = None) -> None:
-        """Drop a table so that recall_table() can restore it for `reserve_seconds`. With None or 0, it cannot."""
-        self._admin(lambda deadline: self.cluster.catalog.delete(table_name, deadline, reserve_s=reserve_seconds or 0))
-
     def recall_table(self, table_id: str, new_table_name: str | None = None) -> None:
         """Restore a soft-deleted table by its ID, optionally under a new name."""
         self._admin(lambda deadline: self.cluster.catalog.recall(table_id, deadline, new_name=new_table_name))
@@ -264,10 +233,6 @@ class Client(BaseClient):
     def table_exists(self, table_name: str) -> bool:
         """Return whether a table of this name exists. Soft-deleted tables count as existing."""
         return self._admin(lambda deadline: self.cluster.catalog.has_table(table_name, deadline))
-
-    def list_tables(self, match_substring: str | None = None) -> list[str]:
-        """Return the names of all tables, or of those whose names contain `match_substring`."""
-        return self.run(self._table_names(match_substring, soft_deleted=False))
 
     def list_soft_deleted_tables(self, match_substring: str | None = None) -> list[str]:
         """Return the names of all soft-deleted tables, or of those whose names contain `match_substring`."""
@@ -295,7 +260,6 @@ class Client(BaseClient):
                 `mutation_buffer_max_num`, as for the session's `set_mutation_buffer_` methods.
         """
         session = Session(self, flush_mode, timeout_ms, atomic=atomic)
-        self._sessions.add(session)
         for name, setter in (("mutation_buffer_sz", session.set_mutation_buffer_space),
                              ("mutation_buffer_watermark", session.set_mutation_buffer_flush_watermark),
                              ("mutation_buffer_flush_interval", session.set_mutation_buffer_flush_interval),
@@ -339,7 +303,7 @@ class Client(BaseClient):
              **options: Any) -> Any:
         timestamp = None if at is None else hybrid_time_of(at)
         database = self._database.get()
-        return run_alone(database, WritableClusterCatalog(self), query, params, timestamp, strings_as_binary, **options)
+        return run_alone(database, _SqlCatalog(self), query, params, timestamp, strings_as_binary, **options)
 
     def duckdb(self, *, at: int | datetime.datetime | None = None, strings_as_binary: bool = False,
                writable: bool = False, dry_run: bool = False, check_first: bool = False) -> SqlConnection:
@@ -352,22 +316,223 @@ class Client(BaseClient):
             MissingExtra: duckdb is not installed.
         """
         timestamp = None if at is None else hybrid_time_of(at)
-        return SqlConnection(Database(), WritableClusterCatalog(self), timestamp, strings_as_binary, writable=writable,
+        return SqlConnection(Database(), _SqlCatalog(self), timestamp, strings_as_binary, writable=writable,
                              dry_run=dry_run, check_first=check_first)
 
 
-async def _called[Result](function: Callable[[], Result]) -> Result:
-    return function()
+@with_defaults(TableBase, BlockingTable, timeout=_TIMEOUT_S)
+class Table(BlockingOpenTable, BlockingTable[Scanner, WriteOperation], Scannable):
+    """An open table, created by Client.table(). Open it again to see later alterations.
+
+    `table["name"]` returns a column, from which predicates are built. A pickled table is opened again by its ID
+    where it is loaded, with the default consistency and the same client settings, except a JWT.
+
+    A cell above the servers' `--max_cell_size_bytes` fails only its row; the client rejects cells above 32 MiB. With a
+    non-unique key, inserts ignore a frame's `auto_incrementing_id`, and the other operations require it.
+
+    Each `timeout` is 30 seconds by default. A failure of the cluster raises ClusterError.
+    """
+
+    client: Client
+
+    def __init__(self, client: Client, info: TableInfo) -> None:
+        super().__init__(info)
+        self.client = client
+
+    @property
+    def parent(self) -> Client:
+        """The client that opened the table."""
+        return self.client
+
+    def rename(self) -> NoReturn:
+        """Raise NotImplementedError, as kudu-python does. Use Client.new_table_alterer() instead."""
+        raise NotImplementedError("client.new_table_alterer(table).rename(name).alter()")
+
+    def drop(self) -> NoReturn:
+        """Raise NotImplementedError, as kudu-python does. Use Client.delete_table() instead."""
+        raise NotImplementedError("client.delete_table(name)")
+
+    # -- writing -------------------------------------------------------------------------------------------------------
+    def new_session(self, flush_mode: str = "manual") -> Session:
+        """Create a session of the table's client. Client.new_session() has further settings."""
+        return self.client.new_session(flush_mode)
+
+    def _new_operation(self, kind: RowOp, record: Record, expect: Mapping[str, Any] | None = None) -> WriteOperation:
+        return BY_KIND[kind](self, record, expect)
+
+    def _record_enums(self, classes: Sequence[type], timeout: Duration | None = None) -> None:
+        client = self.client
+        timeout_s = client._admin_timeout_s if timeout is None else required_timeout(timeout, "a write")
+        client.run(self._add_enum_records(client.cluster, classes, timeout_s))
+
+    def _write_operations(self, operations: RowRequest, timeout: Duration | None) -> Outcomes:
+        timeout_s = required_timeout(timeout, "a write")
+        if operations.unrecorded:
+            self._record_enums(operations.unrecorded, timeout_s)
+        call = DirectWrite(self.client.cluster.writer, self.info, operations, timeout_s)
+        return outcomes_of(self.info, operations, self.client._run_direct(call))
+
+    def _write_arrow(self, data: Any, op: str, timeout: Duration | None, error_limit: int) -> WriteReport:
+        return write_frame(self.client, self.info, data, op, timeout_s=required_timeout(timeout, "a write"),
+                           error_limit=error_limit)
+
+    def _with_columns(self, columns: Columns, timeout: Duration | None) -> Self:
+        client = self.client
+        info = client.run(self._add_missing_columns(client.cluster, columns, timeout))
+        return type(self)(client, info)._with_consistency(self.consistency)
+
+    def _scan_keys(self, change: RowChange, timeout: Duration | None) -> Scanner:
+        return self.scan(change.predicates, change.read.names)._for_change(timeout)
+
+    # -- reading -------------------------------------------------------------------------------------------------------
+    def get(self, key: Any, *, at: At = None, timeout: Duration = 30.0, linearizable: bool = False,
+            consistency: Consistency | None = None) -> Row | None:
+        """Return the row with this primary key, or None.
+
+        Args:
+            key: A value, a sequence of values, or a dict by column name.
+            at: An earlier hybrid time, or a datetime with a time zone.
+            timeout: The timeout in seconds.
+            linearizable: Refuse a leader that cannot have a majority confirm it, rather than take the master's word.
+            consistency: With "linearizable", the row includes every write that was acknowledged to any client before
+                the call, which needs a majority. With "local", one replica suffices, and the row may lack the writes of
+                other clients. The default is the table's.
+
+        Raises:
+            InvalidArgument: The key does not fit the table's key columns, or the arguments contradict each other.
+            KuduNotSupported: With `linearizable`, if the leader is a server of Apache Kudu or of kudu-storage 0.6.
+            KuduBadStatus: The table or one of its columns is gone, `at` is outside its history, or the time is over.
+        """
+        return self._find([key], at, timeout, read_level(self.consistency, consistency, at, linearizable))[0]
+
+    def get_many(self, keys: Iterable[Any], *, at: At = None, timeout: Duration = 30.0, linearizable: bool = False,
+                 consistency: Consistency | None = None) -> list[Row | None]:
+        """Like get(), for several keys: return a row or None for each, in the order given.
+
+        All tablets are asked at the same time. Their rows are from one snapshot only if `at` is given.
+        """
+        return self._find(keys, at, timeout, read_level(self.consistency, consistency, at, linearizable))
+
+    def get_range(self, lower: Any = None, upper: Any = None, *, after: Any = None, prefix: Any = None,
+                  limit: int | None = None, columns: str | Sequence[str] | None = None, at: At = None,
+                  timeout: Duration | None = 30.0, linearizable: bool = False,
+                  consistency: Consistency | None = None) -> list[Row]:
+        """Return the rows of a range of primary keys, in key order, as `Tablet.get_range()` does.
+
+        The last four arguments are those of get(). The rows are from one snapshot, unless the read is local.
+        """
+        level = read_level(self.consistency, consistency, at, linearizable)
+        keys = self._key_ranges.range_of((lower, upper, after, prefix, limit, columns))
+        return self._key_ranges.rows(keys.names, self._find_range(keys, at, timeout, level), at is None)
+
+    def get_object[Object](self, cls: type[Object], key: Any, *, at: At = None, timeout: Duration | None = 30.0,
+                           linearizable: bool = False, consistency: Consistency | None = None) -> Object | None:
+        """Like `get()`, but return the row as an instance of a dataclass, a named tuple or a pydantic model."""
+        (row,) = self._find([key], at, timeout, read_level(self.consistency, consistency, at, linearizable))
+        return object_of(cls, row, self._identity, self._write_schema, is_latest=at is None)
+
+    def contains(self, key: Any, *, at: At = None, timeout: Duration = 30.0, linearizable: bool = False,
+                 consistency: Consistency | None = None) -> bool:
+        """Return whether a row with this primary key exists. The arguments are those of get()."""
+        return self.get(key, at=at, timeout=timeout, linearizable=linearizable, consistency=consistency) is not None
+
+    def _find(self, keys: Iterable[Any], at: At, timeout: Duration | None, level: ReadLevel) -> list[Row | None]:
+        return self.client._run_direct(self._lookup(self.client.cluster, keys, at, timeout, level))
+
+    def _find_range(self, keys: WantedRange, at: At, timeout: Duration | None, level: ReadLevel) -> list[ColumnBlock]:
+        return self.client.run(self._range_lookup(self.client.cluster, keys, at, timeout, level))
+
+    def scanner(self, *, consistency: Consistency | None = None) -> Scanner:
+        """Create a scanner for the table. `consistency` is as for get(), but a new snapshot always needs a majority."""
+        return Scanner(self, self._scan_spec(consistency))
+
+    def scan(self, where: Predicates | None = None, columns: str | Sequence[str] | None = None,
+             limit: int | None = None, *, consistency: Consistency | None = None) -> Scanner:
+        """Create and configure a scanner in one step: `table.scan(table["v"] > 5, ["host"]).to_dicts()`."""
+        return super().scan(where, columns, limit)._set(level=read_level(self.consistency, consistency))
+
+    def count(self, at: At = None, *, consistency: Consistency | None = None) -> int:
+        """Return the number of rows, now or at an earlier time. No row data is transferred."""
+        scanner = Scanner(self, self._scan_spec(consistency, at))
+        return (scanner if at is None else scanner.set_snapshot(hybrid_time_of(at))).count()
+
+    def changes(self, since: str | None = None, *, follow: bool = True, timeout: Duration = 30.0,
+                poll_interval: Duration = 0.5) -> ChangeStream:
+        """Return the table's change stream: upserted rows, deleted keys, DDL and checkpoints.
+
+        Args:
+            since: The checkpoint to continue from. Without one, the stream begins with a snapshot of the table.
+            follow: Whether to wait for further changes. Otherwise the stream ends once it has caught up.
+            timeout: The timeout for each batch and each lookup, in seconds. It does not limit the wait for changes.
+            poll_interval: How often servers that cannot wake the stream are scanned, in seconds.
+
+        Raises:
+            InvalidCheckpoint: `since` is corrupt or belongs to another table.
+            CheckpointExpired: While iterating, if `since` is older than the table's history.
+            KuduBadStatus: While iterating. It is KuduNotFound if the table was dropped.
+        """
+        return TableChangeStream(self, since, follow, timeout, poll_interval)
+
+    def scan_token_builder(self) -> ScanTokenBuilder:
+        """Create a builder of scan tokens, which split a scan among processes."""
+        return ScanTokenBuilder(self)
+
+    def _scan_source(self) -> Source:
+        return TableSource(self)
+
+    def _frame_source(self) -> Source:
+        return TableSource(self, is_local=self.consistency == "local")
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return _reopened, (self.client.settings, self.name, self.id)
+
+    def __copy__(self) -> Table:
+        return type(self)(self.client, self.info)._with_consistency(self.consistency)
+
+
+if TYPE_CHECKING:
+    _conforms: type[TableProtocol] = Table
+
+
+class TableAlterer(TableChanges):
+    """Collects alterations of a table, which alter() applies. Created by Client.new_table_alterer()."""
+
+    def __init__(self, table: Table) -> None:
+        super().__init__(table)
+        self._table = table
+
+    def alter(self) -> Table:
+        """Apply the alterations, and return the table opened with its new schema.
+
+        If the response is lost, the call may raise even though the table was altered. Open the table again then.
+        """
+        self._require_changes()
+        return self._table.client.alter_table(self._table, self.put)
+
+
+class _SqlCatalog:
+    """A cluster's tables as the sources and targets of SQL statements. Implements query.source.WritableCatalog."""
+
+    def __init__(self, client: Client) -> None:
+        self._client = client
+
+    def names(self) -> Sequence[str]:
+        return self._client.list_tables()
+
+    def open(self, name: str) -> Source:
+        return TableSource(self._client.table(name))
+
+    def open_for_writing(self, name: str) -> Target:
+        client, table = self._client, self._client.table(name)
+        return Target(table, _TIMEOUT_S, TableSource(table), partial(table.apply_arrow, on_error="collect"),
+                      lambda op: client.run(destination_of(client.cluster, table.info, op, _TIMEOUT_S)))
+
+    def run_ddl(self, statement: Statement, time_zone: str, query_schema: Any = None) -> DdlResult | Listing:
+        return run_ddl(self._client, statement, time_zone, query_schema)
 
 
 def _new_database() -> Database:
     return Database()
-
-
-def _end(loop: SharedLoop, cluster: Cluster, pid: int) -> None:
-    """Close a client that is garbage collected, which its sessions prevent, or that is open at interpreter exit."""
-    if os.getpid() == pid:
-        loop.close(cluster.close)
 
 
 __all__ = [

@@ -10,9 +10,9 @@ import weakref
 from contextlib import suppress
 from typing import Final, Protocol
 
+from kudu_storage.client.blocking_client import BlockingClient
 from kudu_storage.client.cluster.keep_alive import KEEP_ALIVE_INTERVAL_S
 from kudu_storage.errors import KuduStorageError
-lazy from kudu_storage.client.client import Client
 lazy from kudu_storage.client.cluster.cluster import Cluster
 
 _PERIOD_S: Final = KEEP_ALIVE_INTERVAL_S / 2
@@ -31,7 +31,7 @@ class Scan(Protocol):
 class KeepAliveThread:
     """One client's keep-alive thread. Thread-safe. It keeps neither the client nor a reader from being collected."""
 
-    def __init__(self, client: Client) -> None:
+    def __init__(self, client: BlockingClient) -> None:
         self._client = weakref.ref(client)
         self._lock = threading.RLock()
         self._readers: dict[Scan, weakref.ref[object]] = {}
@@ -84,6 +84,6 @@ async def _run_timers_and_close(abandoned: list[Scan]) -> None:
 _threads: weakref.WeakKeyDictionary[Cluster, KeepAliveThread] = weakref.WeakKeyDictionary()
 
 
-def keep_alive_thread_of(client: Client) -> KeepAliveThread:
+def keep_alive_thread_of(client: BlockingClient) -> KeepAliveThread:
     cluster = client.cluster
     return _threads.get(cluster) or _threads.setdefault(cluster, KeepAliveThread(client))

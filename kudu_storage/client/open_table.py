@@ -8,6 +8,7 @@ from typing import Any, Self
 
 from kudu_storage._native.columns.block import ColumnBlock
 from kudu_storage._native.rows.request import RowBatch
+from kudu_storage.client.base_client import BaseClient
 from kudu_storage.client.cluster.consistency import Consistency, ReadLevel, read_level
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.lookups import Lookup, TableKeys
@@ -67,8 +68,6 @@ def _snapshot_time(at: int | datetime.datetime | None) -> int | None:
 class OpenTable:
     """A table's metadata at the time it was opened."""
 
-    client: Any = None      # The tables that commands and DDL alter have none.
-
     consistency: Consistency = "linearizable"
     """The default of the table's lookups and scans."""
 
@@ -117,7 +116,7 @@ class OpenTable:
 
     @cached_property
     def _bound_leniency(self) -> Leniency:
-        return Leniency.of_bounds(self.client is None or self.client.settings.strict_values)
+        return Leniency.of_bounds(True)
 
     @property
     def _identity(self) -> Hashable:
@@ -211,3 +210,17 @@ class OpenTable:
 
     def __repr__(self) -> str:
         return f"<Table {self.name!r} of {self.num_columns} columns>"
+
+
+class ConnectedTable(OpenTable):
+    """A table that a client has opened, unlike those that commands and DDL alter."""
+
+    client: BaseClient
+
+    @cached_property
+    def _bound_leniency(self) -> Leniency:
+        return Leniency.of_bounds(self.client.settings.strict_values)
+
+    @cached_property
+    def _session_leniency(self) -> Leniency:
+        return Leniency.of_sessions(self.client.settings.strict_values)

@@ -2,12 +2,12 @@
 from collections.abc import Mapping
 from typing import Any, ClassVar, Final
 
+from kudu_storage.client.open_table import ConnectedTable
 from kudu_storage.schema.origins import Changes
 from kudu_storage.schema.records import Record, prepared, unrecorded_classes
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.schema import PartialRow
 from kudu_storage.table.conditions import expectation
-lazy from kudu_storage.client.table import Table
 
 
 class WriteOperation:
@@ -16,7 +16,7 @@ class WriteOperation:
     __slots__ = ("_changes", "_unrecorded", "condition", "is_applied", "row", "table")
     op: ClassVar[RowOp]
 
-    def __init__(self, table: Table, record: Record = None, expect: Mapping[str, Any] | None = None) -> None:
+    def __init__(self, table: ConnectedTable, record: Record = None, expect: Mapping[str, Any] | None = None) -> None:
         self.table = table
         self._unrecorded = unrecorded_classes(record, self.op, table.info.client_schema)
         record = prepared(record, self.op, table.info.client_schema, table.info.id, expect)

@@ -12,11 +12,11 @@ from operator import length_hint
 from typing import Any, Final
 
 from kudu_storage._native.columns.block import ColumnBlock
+from kudu_storage.client.blocking_client import BlockingClient
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.table_scan import TableScan
 from kudu_storage.client.keep_alive_thread import keep_alive_thread_of
 from kudu_storage.errors import ClusterError
-lazy from kudu_storage.client.client import Client
 
 # After a batch that takes little time to use, a reader of all rows waits so long for the other tablets' responses. A
 # short scan then ends in one run of the event loop, and starts no keep-alive thread.
@@ -30,7 +30,7 @@ class ScanPass:
     With `gathers`, the first batch may be delayed a little, so that a short scan receives all of them at once.
     """
 
-    def __init__(self, client: Client, scan: TableScan, *, gathers: bool = False) -> None:
+    def __init__(self, client: BlockingClient, scan: TableScan, *, gathers: bool = False) -> None:
         self._gathers = gathers
         self.scan = scan
         self._client = client

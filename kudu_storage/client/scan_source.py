@@ -5,6 +5,7 @@ from dataclasses import replace
 from typing import Any, Final
 
 from kudu_storage._native.columns.block import ColumnBlock
+from kudu_storage.client.blocking_client import BlockingClient, BlockingOpenTable
 from kudu_storage.client.cluster.consistency import ReadLevel
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.table_scan import (
@@ -21,10 +22,8 @@ from kudu_storage.errors import ClusterError, KuduNotFound
 from kudu_storage.query.source import ReadPoint, Source
 from kudu_storage.table.predicates import Predicate
 from kudu_storage.table.rankings import Ranking, key_direction
-lazy from kudu_storage.client.client import Client
 lazy from kudu_storage.client.cluster.tablets import Tablet
 lazy from kudu_storage.client.settings import ClientSettings
-lazy from kudu_storage.client.table import Table
 
 # Four times a scanner's default saves a fifth of the CPU time on both sides.
 _BATCH_BYTES: Final = 4 * MIB
@@ -39,7 +38,7 @@ class TableSource:
     With `is_local`, a scan reads the latest rows of any replica, unless its query has a snapshot or needs an order.
     """
 
-    def __init__(self, table: Table, tablet_id: str | None = None, *, is_local: bool = False) -> None:
+    def __init__(self, table: BlockingOpenTable, tablet_id: str | None = None, *, is_local: bool = False) -> None:
         self._table, self._tablet_id = table, tablet_id
         self._level = ReadLevel.LOCAL if is_local else ReadLevel.CONFIRMED
         self.schema, self.origin, self.table_id = table.info.client_schema, table.client, table.id
@@ -145,11 +144,11 @@ def _may_begin_alone(spec: ScanSpec, tablets: Sequence[Tablet]) -> bool:
     return len(tablets) == 1 or spec.limit is not None or spec.by_key
 
 
-async def _read_all_clocks(client: Client, timeout_s: float) -> None:
+async def _read_all_clocks(client: BlockingClient, timeout_s: float) -> None:
     await client.cluster.read_all_clocks(Deadline(timeout_s))
 
 
-async def _live_row_count(client: Client, table_id: str) -> int | None:
+async def _live_row_count(client: BlockingClient, table_id: str) -> int | None:
     try:
         statistics = await client.cluster.catalog.statistics(table_id, Deadline(_ESTIMATE_TIMEOUT_S))
     except ClusterError:            # an old master, or a user who may not ask: the query works without it
@@ -157,18 +156,5 @@ async def _live_row_count(client: Client, table_id: str) -> int | None:
     return statistics.live_row_count if statistics.HasField("live_row_count") else None
 
 
-def _reopened(settings: ClientSettings, name: str, table_id: str, tablet_id: str | None) -> TableSource:
+def _reopened(settings: ClientSettings[BlockingClient], name: str, table_id: str, tablet_id: str | None) -> TableSource:
     return TableSource(settings.shared_client().open_table(name, table_id), tablet_id)
-
-
-class ClusterCatalog:
-    """Implements query.source.Catalog."""
-
-    def __init__(self, client: Client) -> None:
-        self._client = client
-
-    def names(self) -> Sequence[str]:
-        return self._client.list_tables()
-
-    def open(self, name: str) -> Source:
-        return TableSource(self._client.table(name))

@@ -18,6 +18,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final, NoReturn, Self
 
 from kudu_storage._native.columns.block import ColumnBlock
+from kudu_storage.client.blocking_client import BlockingOpenTable
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.cluster import Cluster
 from kudu_storage.client.cluster.merged_scan import MergedScan
@@ -53,7 +54,6 @@ from kudu_storage.table.predicates import Predicates, predicates_in
 from kudu_storage.table.result import DtypeBackend, ScanResult, pandas_frame
 from kudu_storage.table.scan_position import ScanPosition, not_ordered
 lazy from kudu_storage._native.columns.arrow import ArrowStream
-lazy from kudu_storage.client.table import Table
 lazy from kudu_storage.table.protocols import ScannerProtocol
 
 # Listed in the order of kudu-python's numbers.
@@ -268,7 +268,7 @@ class BaseScanner[TableT: OpenTable](ScanSettings[TableT]):
         return self.set_fault_tolerant()._set(selection=LEADER_ONLY, timeout_s=timeout_s, needs_all_ranges=True)
 
 
-class Scanner(BaseScanner["Table"], ScanReads):
+class Scanner(BaseScanner[BlockingOpenTable], ScanReads):
     """A scan of a table, created by Table.scanner(). Configure it, then read its rows.
 
     The first read opens the scanner; its settings cannot change after that. A snapshot or read-your-writes scan leaves
@@ -276,7 +276,8 @@ class Scanner(BaseScanner["Table"], ScanReads):
     fails; open the table again.
     """
 
-    def __init__(self, table: Table, spec: ScanSpec | None = None, tablets: list[Tablet] | None = None) -> None:
+    def __init__(self, table: BlockingOpenTable, spec: ScanSpec | None = None,
+                 tablets: list[Tablet] | None = None) -> None:
         super().__init__(table, spec, tablets)
         self._cursor: ScanPass | None = None        # the pass that is read in parts
         self._was_read_in_parts = False

@@ -33,6 +33,7 @@ from typing import TYPE_CHECKING, Any, Final, Self
 from kudu_storage._native.base.uninterrupted import finalizer, not_reentered, uninterrupted
 from kudu_storage.background.blocking import wrap_future
 from kudu_storage.client.batcher import Batch, Gathering
+from kudu_storage.client.blocking_client import BlockingClient
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.writer import SentWrite, Written
@@ -58,7 +59,6 @@ from kudu_storage.table.dropped_sessions import note_dropped, take_dropped
 from kudu_storage.table.methods import ERROR_LIMIT
 from kudu_storage.table.operations import FlushMode
 from kudu_storage.table.outcomes import error_of_row
-lazy from kudu_storage.client.client import Client
 lazy from kudu_storage.client.cluster.attempts import Attempt
 lazy from kudu_storage.rpc.connection import Reply
 lazy from kudu_storage.table.protocols import SessionProtocol
@@ -155,7 +155,7 @@ class Session:
     worker exits. A manual one then writes nothing, and fails the client's close() or the exit.
     """
 
-    def __init__(self, client: Client, flush_mode: str | int = "manual", timeout_ms: int = 5000, *,
+    def __init__(self, client: BlockingClient, flush_mode: str | int = "manual", timeout_ms: int = 5000, *,
                  atomic: bool = False) -> None:
         self._is_atomic = atomic
         self._client = client
@@ -375,7 +375,6 @@ class Session:
         if self._pid == os.getpid() and (self._sent or (self._errors and self._unraised.count)):
             _kept[id(self)] = self
             _sessions.add(self)
-            self._client._sessions.add(self)
             for error in self._errors[:1]:
                 _log.error("a session was garbage collected with errors, which closing its client raises: %r", error)
         else:
@@ -573,7 +572,11 @@ _sessions: WeakMembers[Session] = WeakMembers()
 _kept: dict[int, object] = {}
 
 
-def dropped_error(client: Client) -> ClusterError | None:
+def sessions_of(client: BlockingClient) -> list[Session]:
+    return [session for session in _sessions if session._client is client]
+
+
+def dropped_error(client: BlockingClient) -> ClusterError | None:
     """Take the error for the client's manual sessions that were dropped without a flush, if there were any."""
     if not (count := take_dropped(client)):
         return None

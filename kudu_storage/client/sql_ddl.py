@@ -7,6 +7,7 @@ from typing import Any, Final
 
 from kudu_storage.client import sql_definitions as definitions
 from kudu_storage.client.alterer import TableChanges
+from kudu_storage.client.blocking_client import BlockingClient
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.masters import ADD_DROP_RANGE_PARTITIONS, RANGE_SPECIFIC_HASH_SCHEMA
 from kudu_storage.client.cluster.partitioning import KeyRange, Partitions
@@ -31,7 +32,6 @@ from kudu_storage.query.ddl.time_zones import Evaluator
 from kudu_storage.query.sql_text import script_of
 from kudu_storage.schema.partition import Partition
 from kudu_storage.schema.schema import Schema
-lazy from kudu_storage.client.client import Client
 
 # The default of --max_create_tablets_per_ts. A table with more tablets gets its further ranges by an alteration.
 _NEW_TABLETS_MAX: Final = 60
@@ -39,7 +39,7 @@ _NEW_TABLETS_MAX: Final = 60
 _NO_SUCH_RANGE: Final = "no range partition to drop"
 
 
-def run_ddl(client: Client, statement: ddl.Statement, time_zone: str,
+def run_ddl(client: BlockingClient, statement: ddl.Statement, time_zone: str,
             query_schema: Any = None) -> ddl.DdlResult | ddl.Listing:
     """Execute a statement for a connection in that time zone. Raises InvalidArgument, Unsupported or ClusterError.
 
@@ -53,7 +53,7 @@ def run_ddl(client: Client, statement: ddl.Statement, time_zone: str,
 class _Executor:
     """Runs in the caller's thread, so that evaluating constants does not hold up the client's event loop."""
 
-    def __init__(self, client: Client, evaluator: Evaluator) -> None:
+    def __init__(self, client: BlockingClient, evaluator: Evaluator) -> None:
         self._client, self._catalog, self._admin = client, client.cluster.catalog, client._admin
         self._evaluator = evaluator
 
@@ -90,7 +90,7 @@ class _Executor:
         return found
 
     def _open(self, name: str) -> TableInfo:
-        return self._client.table(self._existing(name)).info
+        return self._client.open_table(self._existing(name)).info
 
     def _current_map(self, table: TableInfo) -> TabletMap:
         return self._admin(lambda deadline: self._client.cluster.locations.map_of(

@@ -7,6 +7,7 @@ from dataclasses import replace
 from typing import Any
 lazy from typing import Self
 
+from kudu_storage.client.blocking_client import BlockingClient, BlockingOpenTable
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.addresses import Address
 from kudu_storage.client.cluster.deadlines import Deadline
@@ -16,6 +17,7 @@ from kudu_storage.client.cluster.tablet_scan import AT_SNAPSHOT, BATCH_BYTES, LE
 from kudu_storage.client.cluster.tablets import Tablet, TabletMap, TabletServer
 from kudu_storage.client.cluster.wire_predicates import put_predicate
 from kudu_storage.client.locations import TokenTablet
+from kudu_storage.client.open_table import ConnectedTable
 from kudu_storage.client.scanner import Scanner, ScanSettings
 from kudu_storage.errors import KuduNotSupported
 from kudu_storage.protos import pb
@@ -23,16 +25,13 @@ from kudu_storage.schema.partition import Partition
 from kudu_storage.schema.records import Record
 from kudu_storage.schema.schema import PartialRow
 from kudu_storage.table.partition_pruner import Pruner
-lazy from kudu_storage.client import aio
-lazy from kudu_storage.client.client import Client
 lazy from kudu_storage.client.cluster.cluster import Cluster
 lazy from kudu_storage.client.settings import ClientSettings
-lazy from kudu_storage.client.table import Table
 
 _LEADER, _FOLLOWER = 1, 0           # kudu.consensus.RaftPeerPB.Role
 
 
-class BaseScanToken[TableT: Table | aio.Table]:
+class BaseScanToken[TableT: ConnectedTable]:
     """What the scan tokens of both clients share."""
 
     def __init__(self, table: TableT, tablet: Tablet, spec: ScanSpec) -> None:
@@ -51,7 +50,7 @@ class BaseScanToken[TableT: Table | aio.Table]:
         return ReceivedScanToken, (self._table.client.settings, self.serialize())
 
 
-class ScanToken(BaseScanToken["Table"]):
+class ScanToken(BaseScanToken[BlockingOpenTable]):
     """The part of a scan that reads one tablet. It can be pickled or serialized for another process.
 
     An unpickled token connects with the settings of the client that built it. A JWT is never pickled, so a worker that
@@ -63,7 +62,7 @@ class ScanToken(BaseScanToken["Table"]):
         return Scanner(self._table, self._spec, [self._tablet])
 
     @staticmethod
-    def deserialize_into_scanner(client: Client, serialized_token: bytes) -> Scanner:
+    def deserialize_into_scanner(client: BlockingClient, serialized_token: bytes) -> Scanner:
         """Return a scanner for a serialized token."""
         return scanner_of(client, serialized_token)
 
@@ -71,9 +70,9 @@ class ScanToken(BaseScanToken["Table"]):
 class ReceivedScanToken(ScanToken):
     """A token that was unpickled. It connects when it is first read, with the settings of the client that built it."""
 
-    def __init__(self, settings: ClientSettings, serialized_token: bytes) -> None:
+    def __init__(self, settings: ClientSettings[BlockingClient], serialized_token: bytes) -> None:
         self._settings, self._serialized = settings, serialized_token
-        self._client: Client | None = None
+        self._client: BlockingClient | None = None
 
     def into_kudu_scanner(self) -> Scanner:
         if self._client is None:
@@ -91,7 +90,7 @@ class ReceivedScanToken(ScanToken):
         return ReceivedScanToken, (self._settings, self._serialized)
 
 
-class BaseScanTokenBuilder[TableT: Table | aio.Table](ScanSettings[TableT]):
+class BaseScanTokenBuilder[TableT: ConnectedTable](ScanSettings[TableT]):
     """What the scan token builders of both clients share."""
 
     def set_timeout_millis(self, millis: int) -> Self:
@@ -122,7 +121,7 @@ class BaseScanTokenBuilder[TableT: Table | aio.Table](ScanSettings[TableT]):
         return [tablet for tablet in found.tablets if pruner.may_match(tablet.partition)]
 
 
-class ScanTokenBuilder(BaseScanTokenBuilder["Table"]):
+class ScanTokenBuilder(BaseScanTokenBuilder[BlockingOpenTable]):
     """Configures a scan and splits it into scan tokens. Created by Table.scan_token_builder()."""
 
     def build(self) -> list[ScanToken]:
@@ -183,7 +182,7 @@ def _put_tablet(tablet: Tablet, message: pb.TabletMetadataPB) -> None:
     message.ttl_millis = 300_000
 
 
-def scanner_of(client: Client, serialized_token: bytes) -> Scanner:
+def scanner_of(client: BlockingClient, serialized_token: bytes) -> Scanner:
     """Return the scanner that a token describes, whichever client created the token."""
     table, spec, tablets = client._admin(lambda deadline: read_token(client.cluster, serialized_token, deadline))
     return Scanner(client.table_from(table), spec, tablets)

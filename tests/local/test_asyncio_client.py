@@ -11,7 +11,7 @@ from support.waiting import in_loop
 import kudu_storage.client as kudu
 from kudu_servers.local import LocalCluster
 from kudu_servers.local.tables import schema_of
-from kudu_storage.client import aio, alterer
+from kudu_storage.client import aio
 from kudu_storage.errors import RowExists
 from kudu_storage.query.scannable import Scannable
 
@@ -41,7 +41,7 @@ async def filled(client: aio.Client, name: str) -> aio.Table:
 
 
 @pytest.mark.parametrize("synchronous", [kudu.Client, kudu.Table, kudu.Scanner, kudu.ScanToken, kudu.ScanTokenBuilder,
-                                         alterer.TableAlterer])
+                                         kudu.client.TableAlterer])
 def test_the_asyncio_client_has_every_applicable_synchronous_method(synchronous: type) -> None:
     lacking = {name for name in dir(synchronous) if name[0] != "_"} - set(dir(getattr(aio, synchronous.__name__)))
     assert lacking <= SESSIONS | CURSORS | ROW_BY_ROW | BLOCKING_CONSUMERS | INTERNAL_OR_OF_KUDU_PYTHON

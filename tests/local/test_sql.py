@@ -24,7 +24,7 @@ from kudu_servers.local.tables import create_table
 from kudu_storage.client.cluster.tablet_scan import TabletScan
 from kudu_storage.client.scan_source import TableSource
 from kudu_storage.errors import InvalidArgument, MissingExtra, ReadOnly, Unsupported
-from kudu_storage.query import connection
+from kudu_storage.query import connection, duckdb_protocol
 
 pytestmark = pytest.mark.simulated_servers
 pyarrow = pytest.importorskip("pyarrow")
@@ -91,7 +91,8 @@ def test_sql_asks_only_for_the_tablets_columns_and_rows_that_it_needs(client: ku
                                                                       traffic: Traffic) -> None:
     items = client.table("items")
     # A DuckDB whose protocol is unknown pushes down only into a dataset, which also reads the columns of the filter.
-    given, keys, names = (items, set(), set()) if connection.scan_base() else (items.to_dataset(), {"id"}, {"name"})
+    is_own = duckdb_protocol.scan_base()
+    given, keys, names = (items, set(), set()) if is_own else (items.to_dataset(), {"id"}, {"name"})
     for run in (client.sql, duckdb.connect().register("items", given).sql):
         assert run("select name from items where id = 7").fetchall() == [("n7",)]
         assert traffic.take() == (1, {"name", *keys}, 1)

@@ -39,42 +39,28 @@ def syntax_of(path: Path) -> ast.Module:
 
 
 @functools.cache
-def imports_of(path: Path, *, for_annotations: bool = True) -> frozenset[str]:
-    """Modules, ours and others, also those imported within functions."""
-    names = _of_python(syntax_of(path), for_annotations) if path.suffix == ".py" else _of_cython(path.read_text())
+def imports_of(path: Path) -> frozenset[str]:
+    """Modules, ours and others, also those imported lazily or within functions."""
+    names = _of_python(syntax_of(path)) if path.suffix == ".py" else _of_cython(path.read_text())
     return frozenset(name if name in MODULES else module for module, name in names)
 
 
-def ours_of(path: Path, *, for_annotations: bool = True) -> set[str]:
-    return {name for name in imports_of(path, for_annotations=for_annotations) if name.split(".")[0] in PACKAGES}
+def ours_of(path: Path) -> set[str]:
+    return {name for name in imports_of(path) if name.split(".")[0] in PACKAGES}
 
 
-def _of_python(tree: ast.Module, for_annotations: bool) -> Iterator[tuple[str, str]]:
+def _of_python(tree: ast.Module) -> Iterator[tuple[str, str]]:
     """`from a import b` gives a and a.b, whatever b is."""
-    evaluated = set(_evaluated_names(tree))
     for node in ast.walk(tree):
         if isinstance(node, (ast.Import, ast.ImportFrom)):
             assert not getattr(node, "level", 0), "imports are absolute"
             for alias in node.names:
-                if for_annotations or not node.is_lazy or bound_name(alias) in evaluated:
-                    yield (alias.name, alias.name) if isinstance(node, ast.Import) else (
-                        str(node.module), f"{node.module}.{alias.name}")
+                yield (alias.name, alias.name) if isinstance(node, ast.Import) else (
+                    str(node.module), f"{node.module}.{alias.name}")
 
 
 def bound_name(alias: ast.alias) -> str:
     return alias.asname or alias.name.partition(".")[0]
-
-
-def _evaluated_names(node: ast.AST) -> Iterator[str]:
-    """The names that the code uses outside of annotations and type aliases."""
-    if isinstance(node, ast.Name):
-        yield node.id
-    elif not isinstance(node, ast.TypeAlias):
-        for field, value in ast.iter_fields(node):
-            if field not in ("annotation", "returns", "type_params"):
-                for child in value if isinstance(value, list) else [value]:
-                    if isinstance(child, ast.AST):
-                        yield from _evaluated_names(child)
 
 
 def _of_cython(text: str) -> Iterator[tuple[str, str]]:

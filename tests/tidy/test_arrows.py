@@ -214,13 +214,12 @@ def test_native_modules_import_from_lower_layers() -> None:
 
 
 def test_no_module_imports_what_imports_it() -> None:
-    """Not even within a function, which only hides the cycle. What both need belongs into a module below both."""
+    """Not even lazily or for annotations, which only hides it. What both need belongs into a module below both."""
     graph: dict[str, set[str]] = defaultdict(set)
     built_into = {module_of(path): extension for extension, files in EXTENSIONS.items() for path in files}
     for path in SOURCES:
         module = module_of(path)
-        graph[built_into.get(module, module)] |= {built_into.get(name, name)
-                                                  for name in ours_of(path, for_annotations=False)}
+        graph[built_into.get(module, module)] |= {built_into.get(name, name) for name in ours_of(path)}
     require_no_cycle(graph)
 
 
