@@ -14,10 +14,10 @@ It knows this member's outcomes, and what each peer has last reported of its own
 - An outcome that a voter has agreed on, or this member before a restart, is final and beats all votes. Outcomes are
   stored once per heartbeat interval. If a majority crashes before that, and then agrees on another outcome while the
   rest is unreachable, the rest diverges when it returns.
-- An error that was raised while handling one of the machine is suspect: it may be a quota, or a full disk. It is no
-  vote until the leader and the other responsive voters are heard. If one has succeeded and may have acknowledged the
-  operation, it never becomes one, even after a restart, and its member stops as after an error of the machine. The
-  errors of a corrupt, overloaded or closed Log or Tablet are suspect too.
+- An error is suspect if it was raised while handling an error of the machine, such as a quota or a full disk. It does
+  not count as a vote until the leader and the other responsive voters are heard. If one has succeeded and may have
+  acknowledged the operation, it never counts, even after a restart, and its member stops as after an error of the
+  machine. The errors of a corrupt, overloaded or closed Log or Tablet are suspect too.
 - Only a leader acknowledges an operation before it is agreed on: one of its own term, or an earlier one in response to
   a retry. Each member records those terms as led, and also those of which it has no record. For a retry, it stores the
   record first, and also waits for the agreement if a peer in doubt may have read the old one. So a member with a

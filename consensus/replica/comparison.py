@@ -15,8 +15,8 @@ end of its log, and the terms that it has led.
 - A learner is promoted only once it has agreed on the operations up to the active config, and keeps up.
 - A member that diverges stops, unless new code may have met something old: an operation from before this process, or
   once, a snapshot that was loaded over what the constructor had made. It then gets a fresh snapshot from a peer.
-  Meanwhile it logs and votes in Raft, but applies and serves nothing. A peer that may lack its database sends none. The
-  hash of a first state and a suspect error are no matter of code.
+  Meanwhile it logs and votes in Raft, but applies and serves nothing. A peer that may lack its database sends none. New
+  code explains neither a different hash of the first state nor a suspect error.
 """
 import asyncio
 import contextlib

@@ -188,7 +188,7 @@ class TabletCopyService:
         session.used_at = asyncio.get_running_loop().time()
 
     def _watch(self, session: _Session) -> None:
-        """End the session when it was not used for long enough; one timer each."""
+        """End the session once it has been idle for too long. Each session has one timer."""
         if self._sessions.get(session.id) is not session:
             return
         loop = asyncio.get_running_loop()

@@ -26,4 +26,4 @@ class MemoryRejections(NamedTuple):
 
     leader: int         # writes rejected at the server's memory limit
     backlog: int        # writes rejected because too many were not yet committed
-    follower: int       # times that applying was put off
+    follower: int       # times that applying was put off for lack of memory

@@ -38,7 +38,7 @@ class ReportedReplica(NamedTuple):
     votes: bool = True
     promote: bool = False
     replace: bool = False
-    is_duplicate: bool = False      # the master's own finding
+    is_duplicate: bool = False      # It shares its machine with a better replica.
 
     @property
     def is_leaving(self) -> bool:

@@ -34,7 +34,7 @@ from kudu_storage.rpc.services import Peer
 from kudu_storage.tablet.scans.served_scan import ScanBatch, ServedScan
 
 FINISHED_SCANS_MAX: Final = 100
-RECONNECT_S: Final = 2.0        # that a client has to come back
+RECONNECT_S: Final = 2.0        # how long a scanner waits for its disconnected client while memory is short
 
 
 class Outcome(Enum):

@@ -117,7 +117,7 @@ class ChangeFeed:
     async def _look_up(self) -> Layout:
         """Ask the master for the table as it is now."""
         if self._schema is None or (found := await self._fetch()).table.schema != self._schema:
-            version = await self._settled_version()     # first, so that any later alteration has another
+            version = await self._settled_version()     # Read it first, so that any later alteration shows.
             found = await self._fetch()
             await self._require_no_lost_tablet(_layout_of(found))     # A restored catalog may name deleted tablets.
             await hear_from_leaders(self.cluster, self._table, ScanSpec(Schema(()), timeout_s=self._timeout_s),

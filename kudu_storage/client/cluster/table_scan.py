@@ -150,7 +150,7 @@ class TableScan:
         self.cluster, self._table = cluster, table
         self._limit = None if spec.limits_each_tablet else spec.limit
         self._at_once = 1 if (spec.by_key and not interleaved) or self._limit is not None else at_once
-        self._deferred_count = 0                        # by which fewer tablets are read at a time
+        self._deferred_count = 0                        # So many fewer tablets are read while servers are busy.
         if tablets is not None and spec.merges:
             tablets = in_key_order(table.partition_schema, tablets, spec)
         self._waiting: deque[Tablet] | None = None if tablets is None else deque(tablets)

@@ -34,7 +34,7 @@ from kudu_storage.schema.partition import BUCKET_BYTES, Partition
 _LEADER: Final = 1              # kudu.consensus.RaftPeerPB.Role
 # Between two questions who leads: what a writer waits at most once an election has ended.
 ELECTION_PAUSE_S: Final = 0.1
-_MISSING: Final = "missing-"    # and the partition key make the ID of a stand-in
+_MISSING: Final = "missing-"    # A lost bucket's stand-in has this and its partition key as its ID.
 _PAGE: Final = 5000             # tablets a call; some 150 bytes each
 
 

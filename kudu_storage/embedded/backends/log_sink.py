@@ -52,7 +52,7 @@ class WalSink:
         # COMMITs that may not be in the log yet, oldest first; None: there was no place for it. Under the lock.
         self._commits: deque[tuple[LogToken | None, bytes]] = deque()
         self._commits_lock = StepLock("appending a COMMIT to the log")
-        self._is_lazy = log._backend.writable().options.durability == FSYNC       # Only a sync is worth sparing.
+        self._is_lazy = log._backend.writable().options.durability == FSYNC       # Delay COMMITs only to save a sync.
         self._timer = IdleTimer(COMMIT_DELAY_S)
 
     def lead(self) -> int:

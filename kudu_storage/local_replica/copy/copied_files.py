@@ -159,7 +159,7 @@ class CopiedFiles:
                 self._disk.unlink(file.path)
 
     def _take_place(self, source: str, superblock: pb.TabletSuperBlockPB, sequences: Sequence[int], term: int) -> None:
-        """The tablet is being copied, as far as others can see."""
+        """Mark the replica as COPYING, so that no server uses its data."""
         local = self._replaceable(term)
         if not (source and local is not None and state_of(local) == COPYING and self._journal.load()
                 and self._journal.source == source):
@@ -265,7 +265,7 @@ class CopiedFiles:
             self._commit_blocks()
 
     def _commit_blocks(self) -> None:
-        """Durable, then named by the superblock, then noted."""
+        """Make the blocks durable, then list them in the superblock, and then record them in the journal."""
         ended, self._ended, self._ended_bytes = self._ended, [], 0
         if not ended:
             return

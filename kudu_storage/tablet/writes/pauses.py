@@ -18,7 +18,7 @@ class Pause:
 
     thread: int | None                  # 0 for a hold, and None for a transaction, which may be another process's
     guest: int | None = None            # that process
-    holder: int | None = None           # of a hold (table/row_changes.py)
+    holder: int | None = None           # the statement that holds the tablet (table/row_changes.py)
     until: float = math.inf             # when a hold expires
     began: float = 0.0
     is_over: bool = False

@@ -38,7 +38,7 @@ class Cell(enum.IntEnum):
     PARTICIPANT_COUNT = FORMAT + 8           # of the records that have been used
     FIRST_SEQUENCE = FIRST_SEQUENCE_OFFSET      # Log GC has removed the segments below it, or is about to.
     ANCHOR_FLOOR = FORMAT + 24
-    LOWEST_ANCHOR = FORMAT + 32         # so far, or 0 (wal/short_runs.py)
+    LOWEST_ANCHOR = FORMAT + 32         # the lowest index anchored so far, or 0 (wal/short_runs.py)
     ARCHIVED = FORMAT + 40              # a segment's number, and the history to which it belongs
     TIMELINE = FORMAT + 48
     ARCHIVED_AT_US = FORMAT + 56
