@@ -3,10 +3,10 @@
 DuckDB cannot ask Python for a table that it does not know, and its connection class cannot be subclassed. So a wrapper
 looks at each statement first, and makes a temporary view of each table that the statement may read.
 
-V1  A statement sees the tables and columns that exist when it is given to the connection.
-V2  All tables of a query are read at one snapshot, and so are all queries of a transaction, from the first on.
-V3  A name that could mean two tables, or two columns, because DuckDB ignores case, is an error and never a guess.
-V4  A statement has its effect or is refused, whether it is given to the connection or to one of its relations.
+- A statement sees the tables and columns that exist when it is given to the connection.
+- All tables of a query are read at one snapshot, and so are all queries of a transaction, from the first on.
+- A name that could mean two tables, or two columns, because DuckDB ignores case, is an error and never a guess.
+- A statement has its effect or is refused, whether it is given to the connection or to one of its relations.
 """
 import functools
 import re
@@ -202,7 +202,7 @@ class SqlConnection(StatementRunner):
             self._database.spare_cursors.keep(self._cursor)
 
     def _call_relation(self, relation: Any, method: str, arguments: Sequence[Any], run: Callable[[], Any]) -> Any:
-        """Call a method of one of this connection's relations (V4)."""
+        """Call a method of one of this connection's relations."""
         self._is_read_whole &= method in READS_WHOLE
         texts = [argument for argument in arguments if isinstance(argument, str)]
         if method == "query" and len(texts) == 2:

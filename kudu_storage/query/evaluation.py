@@ -1,9 +1,9 @@
 """One run of the query of a statement: records what it reads of the written table, and shows it other writers' rows.
 
-E1  DuckDB reads the table only through our scans, whether a view, a macro or a relation names it. So the record is
-    complete. A scan may open late, but no earlier row of the result depends on it.
-E2  Uses are counted by their binds (query/snapshots.B4), because DuckDB may serve several with one scan.
-E3  A registered object that does not hold its rows may be empty when it is read again, or may read the written table.
+- DuckDB reads the table only through our scans, whether a view, a macro or a relation names it. So the record is
+  complete. A scan may open late, but no earlier row of the result depends on it.
+- Uses are counted by their binds, because DuckDB may serve several with one scan.
+- A registered object that does not hold its rows may be empty when it is read again, or may read the written table.
 """
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, cast
@@ -23,7 +23,7 @@ class Evaluation:
     Attributes:
         changed: The cells of each row by column name, or None for a deleted row.
         read_names: The columns that the scans have returned or tested so far. DuckDB's threads add to it.
-        has_read_stream: Whether the query has read an object that cannot be read again (E3).
+        has_read_stream: Whether the query has read an object that cannot be read again.
     """
 
     def __init__(self, source: Source, as_read: Callable[[Source], Source], moment: Moment | None = None,

@@ -169,7 +169,7 @@ class StatementRunner:
         return {fold(name): view.source for name, view in self._views.items() if isinstance(view, DuckDbScan)}
 
     def _call(self, run: Callable[[], Any]) -> Any:
-        """Make a call into DuckDB that may run a query (connection.V2)."""
+        """Make a call into DuckDB that may run a query."""
         return interruptible(lambda: self._snapshots.call(run, import_duckdb().DuckDBPyRelation), self._connection)
 
     def _order_if_needed(self, script: Script) -> None:

@@ -1,10 +1,10 @@
 """The forms of a row or a key whose values have names, which are matched with columns by those names. Pure.
 
- N1  The fields of a dataclass or a pydantic model are always matched by name.
- N2  So are those of a sequence with names, such as a named tuple or a Row, if each names a column. If none does, they
-     are matched by position.
- N3  If only some do, the record is refused.
- N4  A key is taken from any record that names all key columns. Otherwise N2 and N3 apply to the key columns.
+- The fields of a dataclass or a pydantic model are always matched by name.
+- So are those of a sequence with names, such as a named tuple or a Row, if each names a column. If none does, they are
+  matched by position.
+- If only some do, the record is refused.
+- A key is taken from any record that names all key columns. Otherwise the rules for sequences apply to the key columns.
 """
 import datetime
 from collections.abc import Hashable, Mapping, Sequence
@@ -101,7 +101,7 @@ def _is_row(first: object, schema: ColumnList) -> bool:
 
 
 def key_by_name(key: Any, schema: ColumnList) -> Any:
-    """Return a key as a dict of key columns if it is matched by name, and otherwise as it is (N4)."""
+    """Return a key as a dict of key columns if it is matched by name, and otherwise as it is."""
     if is_object(key):
         return _field_values(key, schema, set())
     if not (names := _names_of(key)):
@@ -114,7 +114,7 @@ def key_by_name(key: Any, schema: ColumnList) -> Any:
 
 
 def check_positions(record: Any, schema: ColumnList, columns: list[str]) -> None:
-    """Refuse a sequence that would be matched with these columns by position, although it names some (N3)."""
+    """Refuse a sequence that would be matched with these columns by position, although it names some."""
     if not set(names := _names_of(record)).isdisjoint(schema.names):
         raise InvalidArgument(f"the fields of {type(record).__name__} ({', '.join(names)}) differ from the columns "
                               f"({', '.join(columns)})",

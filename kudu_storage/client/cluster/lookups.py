@@ -3,12 +3,12 @@
 Kudu has no RPC for this, so a scan carries one IN list for each key column. With a compound key, Kudu's servers return
 every combination of those values, and the rows that were not asked for are dropped here.
 
- K1  A tablet is read as by a scan with the same consistency.
- K2  The cached tablet map is used until it fails, so a lookup usually needs no master. Keys whose tablet is gone are
-     routed again. A key is in no range only if a map that is newer than the lookup says so.
- K3  Requests have a bounded size. A tablet with more keys gets several, one after the other.
- K4  A lookup of one key's latest row is a direct call (direct_calls.py).
- K5  A leader that cannot check that it still is one is taken from a map as fresh as a scan's (leader_search.L2).
+- A tablet is read as by a scan with the same consistency.
+- The cached tablet map is used until it fails, so a lookup usually needs no master. Keys whose tablet is gone are
+  routed again. A key is in no range only if a map that is newer than the lookup says so.
+- Requests have a bounded size. A tablet with more keys gets several, one after the other.
+- A lookup of one key's latest row is a direct call (direct_calls.py).
+- A leader that cannot check that it still is one is taken from a map as fresh as a scan's (leader_search.py).
 Runs on the event loop.
 """
 from array import array
@@ -99,7 +99,7 @@ class Lookup:
                 return None
             one_row, flags = self._form.one_row, _FLAGS
         if one_row is not self._form.linearizable_row and cluster.propagation.awaited_write(tablet, server):
-            return None     # Without a read barrier, it must wait for our last write (cluster/tablet_scan.S5).
+            return None     # Without a read barrier, it must wait for our last write.
         propagated = cluster.propagation.timestamp_for(tablet, server, cluster.latest_timestamp)
         request = one_row.request(tablet.id, keys.distinct[0], propagated, cluster.authz_token(self._table.id))
         try:
@@ -147,7 +147,7 @@ class Lookup:
         return tablets.made_at <= self._began_at - MAP_FRESH_S and not self._cluster.leader_checks.are_masters_silent
 
     async def _first_map(self) -> TabletMap:
-        """Return the cached map, or a fresh one if only that can show a change of the leader (K5)."""
+        """Return the cached map, or a fresh one if only that can show a change of the leader."""
         checks, locations = self._cluster.leader_checks, self._cluster.locations
         tablets = await locations.map_of(self._table, self._deadline)
         if not checks.lacking or not self._is_outdated(tablets):
