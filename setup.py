@@ -1,6 +1,6 @@
 """Build steps that pyproject.toml cannot state: the Cython extensions, and the protobuf descriptors with their stub.
 
-Each .pyx file is an extension module, unless another includes it, as a package's `_extension.pyx` does.
+Each .pyx file is an extension module, unless another includes it.
 Generated C goes to the build directory, never beside its source. Environment:
     KUDU_STORAGE_DEBUG=1              bounds checks and assertions in the native code
     KUDU_STORAGE_SANITIZE=address,undefined   (or thread) instrument the native code
@@ -169,7 +169,7 @@ build.sub_commands = [*build.sub_commands, ("build_descriptors", None)]
 
 
 def included_by(source: Path) -> list[Path]:
-    return [source.with_name(name) for name in INCLUDE.findall(source.read_text())]
+    return [source.parent / name for name in INCLUDE.findall(source.read_text())]
 
 
 @cache

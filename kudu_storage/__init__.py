@@ -3,15 +3,12 @@
 Public names are imported on first use, so importing this package loads no pyarrow, pandas, asyncio or ssl.
 PYTEST_DONT_REWRITE keeps pytest from warning when a package that comes with a plugin was imported before it.
 """
-import sys
-
-from kudu_storage import included_files
 from kudu_storage.common.version import __version__
 lazy from kudu_storage import archive as archive
 lazy from kudu_storage import changes as changes
 lazy from kudu_storage import client as client
 lazy from kudu_storage import errors as errors
-lazy from kudu_storage._native.wal.cache import LogCache
+lazy from kudu_storage._native.wal import LogCache
 lazy from kudu_storage.archive.repairing import repair
 lazy from kudu_storage.embedded.aio import AsyncTablet
 lazy from kudu_storage.embedded.backup.directory import backup_directory
@@ -29,5 +26,3 @@ lazy from kudu_storage.wal.retention import RetentionPolicy
 __all__ = ["AsyncTableProtocol", "AsyncTablet", "FormerName", "Log", "LogCache", "RetentionPolicy", "Schema",
            "TableProtocol", "Tablet", "Tls", "__version__", "backup_directory", "rebuild", "repair", "schema_builder",
            "schema_of"]
-
-sys.meta_path.insert(0, included_files.Importer)

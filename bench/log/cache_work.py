@@ -17,8 +17,7 @@ from bench.log.best_hits import best_hit_rate
 from bench.log.compare.peers import prepared_batches
 from bench.log.compare.work import Clock, Result, Spec, drop_from_page_cache, peak_rss_bytes, read_pool, warm_up
 from kudu_storage import Log
-from kudu_storage._native.wal.entries import CachedBatch
-from kudu_storage._native.wal.log_caches import LogCaches
+from kudu_storage._native.wal import CachedBatch, LogCaches
 
 LIMIT_BYTES: Final = 16 << 20       # the default of Log.open() and of a tablet server
 REQUEST_ENTRIES: Final = 1024

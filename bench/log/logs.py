@@ -5,9 +5,8 @@ import struct
 from pathlib import Path
 
 from bench import ROOT
-from kudu_storage._native.base.crc32c import crc32c
-from kudu_storage._native.encoding.codec import compress
-from kudu_storage._native.wal.segment import SegmentScanner
+from kudu_storage._native.base import compress, crc32c
+from kudu_storage._native.wal import SegmentScanner
 from kudu_storage.protos import message_class
 
 GOLDEN = ROOT / "tests" / "golden" / "wal"

@@ -16,7 +16,7 @@ from pathlib import Path
 
 from bench import ROOT
 from bench.log.logs import build_log, scan_all
-from kudu_storage._native.base.crc32c import engine
+from kudu_storage._native.base import crc32c_engine
 from kudu_storage.wal.reader import open_segment
 
 
@@ -55,7 +55,7 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=15)
     parser.add_argument("--dir", type=Path, default=None, help="where to put the log (default: $TMPDIR)")
     options = parser.parse_args()
-    print(f"CRC engine {engine()}, {options.mib} MiB, {options.rounds} rounds")
+    print(f"CRC engine {crc32c_engine()}, {options.mib} MiB, {options.rounds} rounds")
     with tempfile.TemporaryDirectory(dir=options.dir) as name:
         directory = Path(name)
         library = build_c(directory)

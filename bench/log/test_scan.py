@@ -9,21 +9,21 @@ import pytest
 
 from bench.log.logs import CODECS, build_log, scan_all
 from bench.log.scan_vs_c import build_c
-from kudu_storage._native.base import crc32c
-from kudu_storage._native.wal.entry import EntryTally
+from kudu_storage._native.base import crc32c, crc32c_engines, use_crc32c_engine
+from kudu_storage._native.wal import EntryTally
 from kudu_storage.wal.reader import open_segment
 
 SIZE_BYTES = 64 << 20
 
 
-@pytest.mark.parametrize("name", crc32c.engines())
+@pytest.mark.parametrize("name", crc32c_engines())
 def test_crc32c_of_1_mib(benchmark: Any, name: str) -> None:
     data = os.urandom(1 << 20)
-    before = crc32c.use_engine(name)
+    before = use_crc32c_engine(name)
     try:
-        benchmark(crc32c.crc32c, data)
+        benchmark(crc32c, data)
     finally:
-        crc32c.use_engine(before)
+        use_crc32c_engine(before)
     benchmark.extra_info["GB/s"] = len(data) / benchmark.stats["median"] / 1e9
 
 

@@ -12,7 +12,7 @@ import time
 
 from bench.shared.entry_sizes import compare_by_size
 from bench.shared.rounds import Figures
-from kudu_storage._native.wal.writer import LogWriter
+from kudu_storage._native.wal import LogWriter
 
 SIDES = {"zeros": True, "without": False}
 ENTRY_BYTES = (128, 1024, 8192, 24576)

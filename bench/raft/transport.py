@@ -16,8 +16,8 @@ from typing import Any
 
 from consensus.raft.messages import Run, UpdateRequest, UpdateResponse
 from consensus.transport import wire
+from consensus.transport._native import ops_field
 from consensus.transport.names import Names
-from kudu_storage._native.messages.consensus_ops import ops_field
 from kudu_storage.common.opid import OpId
 from kudu_storage.protos import message_class
 

@@ -34,8 +34,8 @@ from support.real_kudu import oracle
 
 from bench.shared.real_kudu import process_cpu_seconds
 from bench.shared.rounds import spread
-from kudu_storage._native.cfile.block_cache import BlockCache
-from kudu_storage._native.rows.mvcc import Snapshot
+from kudu_storage._native.rows import Snapshot
+from kudu_storage._native.stores import BlockCache
 from kudu_storage.fs.blocks import open_block_manager
 from kudu_storage.fs.superblock import read_superblock
 from kudu_storage.table.predicates import Column

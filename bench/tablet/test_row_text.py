@@ -9,10 +9,7 @@ from typing import Any
 
 import pytest
 
-from kudu_storage._native.columns.arrow import ArrowStream
-from kudu_storage._native.columns.block import ColumnBlock
-from kudu_storage._native.columns.row_checksum import checksum
-from kudu_storage._native.columns.text import csv, jsonl
+from kudu_storage._native.rows import ArrowStream, ColumnBlock, checksum, csv_text, jsonl
 from kudu_storage.schema import types
 from kudu_storage.schema.schema import ColumnSchema, Schema
 
@@ -53,7 +50,7 @@ def test_jsonl(benchmark: Any, block: ColumnBlock) -> None:
 
 
 def test_csv(benchmark: Any, block: ColumnBlock) -> None:
-    report(benchmark, len(benchmark(csv, block)))
+    report(benchmark, len(benchmark(csv_text, block)))
 
 
 def test_row_checksum(benchmark: Any, block: ColumnBlock) -> None:

@@ -19,7 +19,7 @@ from consensus.client.reports import (
 )
 from consensus.client.session import Session
 from consensus.member.timeouts import seconds_of
-from consensus.replica._calls import TIMEOUT_S
+from consensus.replica._native import TIMEOUT_S
 from consensus.replica.backups import Backup, NewDirectory
 from consensus.replica.readiness import BEHIND
 from consensus.replica.recovery import tablet_id_of

@@ -9,7 +9,7 @@ from consensus.client.admin import AdminCalls
 from consensus.client.background import run_blocking
 from consensus.client.session import Session
 from consensus.member.timeouts import seconds_of
-from consensus.replica._calls import TIMEOUT_S
+from consensus.replica._native import TIMEOUT_S
 from consensus.replica.arguments import check_group, payload_of
 from consensus.replica.changes import checked_members
 from consensus.replica.recovery import tablet_id_of

@@ -24,8 +24,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import Any, Final
 
-from consensus.member._driver import DriverBase, Proposals
-from consensus.member._log_port import REQUEST_BYTES_MAX, ReplicaLogBase, opaque
+from consensus.member._native import REQUEST_BYTES_MAX, Call, DriverBase, Proposals, ReplicaLogBase, opaque
 from consensus.member.catch_up import CatchUp
 from consensus.member.ports import (
     Callers,
@@ -39,7 +38,6 @@ from consensus.member.ports import (
     StateMachine,
     Transport,
 )
-from consensus.member.rounds import Call
 from consensus.raft import effects as fx
 from consensus.raft.core import Raft
 from consensus.raft.effects import Effect

@@ -18,15 +18,13 @@ from asyncio import AbstractEventLoop, Future
 from collections.abc import Callable
 from typing import Any, Final, NamedTuple
 
-from consensus.member._log_port import REQUEST_BYTES_MAX, Applicable, Pending, ReplicaLogBase, applicable_in
-from consensus.member.log_marks import LogMarks
+from consensus.member._native import REQUEST_BYTES_MAX, Applicable, LogMarks, Pending, ReplicaLogBase, applicable_in
 from consensus.member.ports import Slice
 from consensus.raft.configuration import Config
 from consensus.raft.messages import Kind, Run
+from consensus.transport._native import prepare_ops
 from consensus.transport.payloads import LogBatches, PreparedOperations
-from kudu_storage._native.messages.consensus_ops import prepare_ops
-from kudu_storage._native.wal.operations import look
-from kudu_storage._native.wal.writer import Append
+from kudu_storage._native.wal import Append, look
 from kudu_storage.background.blocking import in_thread
 from kudu_storage.errors import InvalidArgument, KuduStorageError
 from kudu_storage.protos import pb

@@ -12,14 +12,12 @@ import asyncio
 from collections.abc import Callable
 from typing import Final, Protocol
 
-from consensus.member._log_port import REQUEST_BYTES_MAX, opaque
-from consensus.member._member import MemberBase
+from consensus.member._native import REQUEST_BYTES_MAX, Call, MemberBase, fail_calls, opaque
 from consensus.member.driver import Driver
 from consensus.member.log_port import Events, ReplicaLog
 from consensus.member.metadata import MetadataFile
 from consensus.member.ports import Clock, Network, Owner, Random, Stamp, StateMachine
 from consensus.member.reads import ReadGroup, Reads
-from consensus.member.rounds import Call, fail_calls
 from consensus.member.waiters import Ask, completed
 from consensus.raft.configuration import Config
 from consensus.raft.core import Raft

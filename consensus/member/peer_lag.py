@@ -2,8 +2,8 @@
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 
+from consensus.member._native import LogMarks
 from consensus.member.failures import PeerFailure
-from consensus.member.log_marks import LogMarks
 from consensus.raft.progress import Sending
 from consensus.raft.status import PeerStatus
 

@@ -1,23 +1,9 @@
-# cython: boundscheck=True, nonecheck=True, wraparound=True, embedsignature=False
 """The native base of ReplicaCalls (calls.py) and RaftReplica: the submit methods, which run for each proposal.
 
 Hooks that the subclass provides: _require_member(), which raises why the replica cannot take proposals, and
 _check_versions(). It also sets the public attributes. Runs on one loop's thread and opens nothing.
 It is an extension module of its own, because it imports Python modules that need the package's.
 """
-from libc.math cimport INFINITY
-from libc.stdint cimport int64_t
-
-from consensus.member._extension cimport Call, MemberBase, new_call
-from consensus.replica._extension cimport ApplierBase, is_request
-
-import asyncio
-
-from consensus.replica._state_machine import THIS_CALLBACK
-from consensus.member.timeouts import seconds_of
-from consensus.replica.arguments import payload_of, payloads_of
-from consensus.replica.status import Life
-from kudu_storage.errors import InvalidArgument, WithinStateMachine
 
 TIMEOUT_S = 10.0
 cdef object RUNNING = Life.RUNNING

@@ -23,7 +23,7 @@ from consensus.replica.outcomes import Outcomes
 from consensus.replica.snapshot_directories import SnapshotDirectories
 from consensus.replica.snapshots import StateSnapshot, encode, read_snapshot, snapshot_path, write_snapshot
 from consensus.transport.names import check_name, is_uuid, uuid_of_name
-from kudu_storage._native.base.crc32c import crc32c
+from kudu_storage._native.base import crc32c
 from kudu_storage.common import arguments
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import BadChecksum, DiskError, InvalidArgument, NotFound

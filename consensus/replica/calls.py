@@ -13,11 +13,11 @@ from dataclasses import replace
 from types import TracebackType
 from typing import Any, Final
 
+from consensus.member._native import Failure
 from consensus.member.failures import PeerFailures
 from consensus.member.member import Member
 from consensus.member.peer_lag import lag
 from consensus.member.ports import Network
-from consensus.member.rounds import Failure
 from consensus.member.timeouts import seconds_of
 from consensus.member.waiters import Watchers, check_loop
 from consensus.raft.configuration import Change
@@ -27,9 +27,9 @@ from consensus.raft.refusals import Refusal
 from consensus.raft.state import State
 from consensus.raft.status import Status
 from consensus.raft.timing import Timing
-from consensus.replica._calls import TIMEOUT_S, ReplicaBase
+from consensus.replica._native import TIMEOUT_S, ReplicaBase
 from consensus.replica.apply_errors import corruption_in
-from consensus.replica.arguments import check_restorable, payload_of
+from consensus.replica.arguments import payload_of
 from consensus.replica.changes import (
     ConfigPlan,
     as_learner,
@@ -43,6 +43,7 @@ from consensus.replica.changes import (
 from consensus.replica.comparison import Comparison
 from consensus.replica.fencing import term_after_loss
 from consensus.replica.first_start import absent_members
+from consensus.replica.machine_checks import check_restorable
 from consensus.replica.membership import Membership
 from consensus.replica.readiness import CatchUpWatch, corrupt_state, is_joining, why_not_ready
 from consensus.replica.removal import RemovalWatch

@@ -13,10 +13,10 @@ from collections.abc import Coroutine
 from typing import Any, Final
 
 from consensus.member.member import Member
+from consensus.replica._native import RequestTable
 from consensus.replica.arguments import payload_of
 from consensus.replica.comparison import Comparison
 from consensus.replica.disk_state import DiskState
-from consensus.replica.request_table import RequestTable
 from consensus.replica.snapshot_manager import SnapshotManager
 from consensus.replica.snapshots import StateSnapshot
 from consensus.replica.state_machine import MachineApplier, StateMachine

@@ -10,8 +10,8 @@ from functools import partial
 from itertools import compress, repeat
 from typing import Any
 
-from consensus.member.rounds import Failure
-from consensus.replica._state_machine import is_request
+from consensus.member._native import Failure
+from consensus.replica._native import is_request
 from consensus.transport.client_wire import (
     CHECK_REQUEST,
     REQUEST_HEADER,

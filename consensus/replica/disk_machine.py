@@ -2,7 +2,7 @@
 from typing import Any
 
 from consensus.replica.state_machine import StateMachine
-from kudu_storage._native.wal.operations import Operation
+from kudu_storage._native.wal import Operation
 from kudu_storage.errors import ResultUnavailable, Unsupported
 
 

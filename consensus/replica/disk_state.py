@@ -39,7 +39,7 @@ from consensus.replica.snapshot_directories import SnapshotDirectories
 from consensus.replica.snapshots import StateSnapshot
 from consensus.replica.state_machine import StateMachine, has_state_hash
 from consensus.replica.state_record import StateRecord
-from kudu_storage._native.wal.operations import Operation
+from kudu_storage._native.wal import Operation
 from kudu_storage.background.blocking import to_the_end, wrap_future
 from kudu_storage.errors import InvalidArgument, ResultUnavailable, Unsupported, WrongType
 

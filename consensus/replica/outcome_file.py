@@ -18,8 +18,7 @@ from consensus.member.metadata import make_directory
 from consensus.replica.outcomes import UNKNOWN, Outcomes, name_of
 from consensus.replica.versions import Use, uses_from_plain
 from consensus.transport.extras import bytes_of
-from kudu_storage._native.base.crc32c import crc32c
-from kudu_storage._native.encoding.fields import bytes_field
+from kudu_storage._native.base import bytes_field, crc32c
 from kudu_storage.fs import Disk
 from kudu_storage.fs.files import kinds
 from kudu_storage.fs.files.checked_json import load_record, replace_record

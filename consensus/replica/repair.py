@@ -21,10 +21,10 @@ from consensus.raft.origin import UNKNOWN_FLOOR
 from consensus.replica.backups import backup_of
 from consensus.replica.recovery import ALONE, Found, awaits_snapshot
 from consensus.replica.snapshots import read_snapshot
+from consensus.transport._native import fixed64_field
 from consensus.transport.configs import config_from, record_config
 from consensus.transport.extras import GROUP_ID_FIELD, new_origin
 from consensus.transport.names import Names
-from kudu_storage._native.messages.consensus_ops import fixed64_field
 from kudu_storage.common.shell import shell_command
 from kudu_storage.errors import CorruptionError, InvalidArgument, KuduStorageError, MissingKey, NewerVersion, NotFound
 from kudu_storage.fs import Disk

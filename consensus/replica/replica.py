@@ -22,8 +22,8 @@ from functools import partial
 from types import TracebackType
 from typing import Any, Final
 
+from consensus.member._native import LoopClock, SystemRandom
 from consensus.member.admin import Admin
-from consensus.member.clock import LoopClock, SystemRandom
 from consensus.member.failures import RESPONSE_TYPES, PeerFailures
 from consensus.member.log_port import ReplicaLog
 from consensus.member.member import Member
@@ -37,9 +37,10 @@ from consensus.raft.inputs import CopyDone, LowerFloor
 from consensus.raft.messages import UpdateRequest
 from consensus.raft.progress import Progress
 from consensus.raft.timing import MS, Timing
+from consensus.replica._native import RequestTable
 from consensus.replica.access import MembersRegistry
 from consensus.replica.admin_service import AdminService, checked_admins
-from consensus.replica.arguments import check_group, check_machine, check_timing
+from consensus.replica.arguments import check_group, check_timing
 from consensus.replica.backups import is_premature
 from consensus.replica.calls import ReplicaCalls
 from consensus.replica.capture import Capture
@@ -51,12 +52,12 @@ from consensus.replica.directory_transfer import IncomingDirectory, is_part
 from consensus.replica.disk_machine import DiskStateMachine
 from consensus.replica.disk_state import DiskState, check_loadable
 from consensus.replica.first_start import is_from_former_group
+from consensus.replica.machine_checks import check_machine
 from consensus.replica.membership import Membership
 from consensus.replica.readiness import CatchUpWatch, why_not_ready
 from consensus.replica.recovery import Found, first_config, open_replica, tablet_id_of
 from consensus.replica.removal import RemovalWatch
 from consensus.replica.repair import LOG, METADATA, Repair, advise, is_retained
-from consensus.replica.request_table import RequestTable
 from consensus.replica.snapshot_manager import SnapshotManager
 from consensus.replica.snapshots import StateSnapshot, snapshot_path
 from consensus.replica.snapshots import decode as decode_snapshot
@@ -68,6 +69,7 @@ from consensus.replica.status import Life
 from consensus.replica.threadsafe import ThreadsafeCalls
 from consensus.replica.trail import TrailFile
 from consensus.transport import Endpoint, KrpcTransport
+from consensus.transport._native import fixed64_field
 from consensus.transport.addresses import split_address
 from consensus.transport.client_wire import methods_of
 from consensus.transport.configs import config_from
@@ -76,7 +78,6 @@ from consensus.transport.memory import MemoryTransport
 from consensus.transport.names import check_name
 from consensus.transport.peers import default_options
 from consensus.transport.snapshot_transfer import CopyingTransport
-from kudu_storage._native.messages.consensus_ops import fixed64_field
 from kudu_storage.background.blocking import in_thread, reserve_executor, to_the_end
 from kudu_storage.background.tasks import shielded, start_task
 from kudu_storage.common import arguments

@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterator
 from typing import Final
 
 from consensus.replica.manifest import NAME, Entry, Manifest
-from kudu_storage._native.base.crc32c import crc32c
+from kudu_storage._native.base import crc32c
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import BadChecksum, DiskError, InvalidArgument, KuduStorageError, Truncated
 from kudu_storage.fs import Disk

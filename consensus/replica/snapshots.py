@@ -18,7 +18,7 @@ import struct
 from typing import Final, NamedTuple
 
 from consensus.replica.manifest import Manifest, decode_manifest, encode_manifest
-from kudu_storage._native.base.crc32c import crc32c
+from kudu_storage._native.base import crc32c
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import BadChecksum, DiskError, ForeignFile, LimitExceeded, NewerVersion, Truncated
 from kudu_storage.fs import Disk

@@ -24,16 +24,14 @@ from asyncio import AbstractEventLoop
 from collections.abc import AsyncIterator, Callable, Coroutine
 from typing import Any, Final, Protocol
 
-from consensus.member._log_port import Applicable
-from consensus.member.rounds import Failure
-from consensus.replica._state_machine import TIME_SLICE_S, ApplierBase
+from consensus.member._native import Applicable, Failure
+from consensus.replica._native import TIME_SLICE_S, ApplierBase, RequestKey, RequestTable
 from consensus.replica.apply_errors import is_deterministic
 from consensus.replica.outcomes import ROLLED_BACK, SUCCESS, error_outcome, first_state_outcome, name_of
-from consensus.replica.request_table import RequestKey, RequestTable
 from consensus.replica.unconfirmed import UnconfirmedResults
 from consensus.replica.versions import Versions
 from consensus.transport.client_wire import CHECK_REQUEST, PROBE_REQUEST
-from kudu_storage._native.wal.operations import Operation
+from kudu_storage._native.wal import Operation
 from kudu_storage.background.tasks import start_task
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import Collected, ReplicaClosed, ResultUnavailable, Unsupported, WrongType

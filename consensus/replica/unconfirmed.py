@@ -8,10 +8,10 @@ from collections import deque
 from collections.abc import Sequence
 from typing import Any
 
-from consensus.member.rounds import Failure, Unconfirmed
-from consensus.replica._state_machine import is_request
+from consensus.member._native import Failure, Unconfirmed
+from consensus.replica._native import is_request
 from consensus.transport.client_wire import REQUEST_HEADER
-from kudu_storage._native.wal.operations import Operation
+from kudu_storage._native.wal import Operation
 from kudu_storage.errors import Timeout
 
 

@@ -15,7 +15,7 @@
 
 May not touch: files. See docs/internals/transport.md.
 """
-from consensus.transport.fast_path_wire import IncomingCall
+from consensus.transport._native import IncomingCall
 from consensus.transport.krpc import Endpoint, KrpcTransport, TransportOptions
 from consensus.transport.names import Names, uuid_of_name
 from consensus.transport.payloads import LogBatches, Operations

@@ -9,7 +9,7 @@ from google.protobuf.message import DecodeError, Message
 
 from consensus.raft.origin import OLD_FILES, Founders, Origin
 from consensus.transport.names import Names
-from kudu_storage._native.encoding.fields import bytes_field
+from kudu_storage._native.base import bytes_field
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import BadFrame
 from kudu_storage.protos import pb, unknown_fields

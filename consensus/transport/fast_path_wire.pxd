@@ -1,8 +1,4 @@
 """Declares the fast path's messages for the driver. See fast_path_wire.pyx."""
-cimport cython
-from libc.stdint cimport int64_t, uint64_t
-
-from consensus.raft.fast_path cimport Effect
 
 # An update whose operations, if it has any, are DATA of its own term, as the preceding one is.
 cdef struct Update:

@@ -5,18 +5,6 @@ takes the slow path through service.py and krpc.py, which report what is wrong. 
 that they would reject.
 May not touch: files, sockets. Runs on one loop's thread.
 """
-cimport cython
-from libc.stdint cimport int64_t, uint64_t
-
-cdef object make_update_response, make_update_head, update_response, update_head, split_request, Reply, LATER
-from consensus.transport.extras import PEER_TIMESTAMP_MAX
-from kudu_storage._native.messages.consensus_fields import (
-    make_update_response, make_update_head, update_response, update_head)
-from kudu_storage._native.messages.consensus_ops import split_request
-from kudu_storage.errors import BadFrame, RpcError
-from kudu_storage.rpc.connection import Reply, State
-from kudu_storage.rpc.core.framing import COPY_BYTES_MAX
-from kudu_storage.rpc.services import LATER
 
 cdef object OPEN = State.OPEN
 cdef Py_ssize_t JOINED_BYTES_MAX = COPY_BYTES_MAX
@@ -26,8 +14,8 @@ cdef uint64_t TIMESTAMP_MAX = PEER_TIMESTAMP_MAX
 cdef enum:
     OTHER_FIELDS, ENTRIES, RUNS, LAST_TIMESTAMP
 cdef enum:
-    TABLET_ID, DESTINATION, CALLER, TERM, PRECEDING, COMMITTED_INDEX, ALL_REPLICATED_INDEX, SAFE_TIME, LAST_INDEX
-    TIME_FLOOR
+    HEAD_TABLET_ID, HEAD_DESTINATION, HEAD_CALLER, HEAD_TERM, HEAD_PRECEDING, HEAD_COMMITTED_INDEX
+    HEAD_ALL_REPLICATED_INDEX, HEAD_SAFE_TIME, HEAD_LAST_INDEX, HEAD_TIME_FLOOR
 cdef enum:
     RUN_TERM, RUN_FIRST, RUN_LAST, RUN_KIND, RUN_BYTES
 cdef enum:
@@ -76,7 +64,7 @@ cdef class UpdateHandler:
         except BadFrame:
             return self.slow_path(request, None)
         head = update_head(parts[OTHER_FIELDS])
-        route = None if head is None else self.routes.get(head[TABLET_ID])
+        route = None if head is None else self.routes.get(head[HEAD_TABLET_ID])
         wire = None if route is None else route.fast_path_wire
         if wire is not None and wire.offer(route, request, head, parts):
             return LATER
@@ -99,7 +87,7 @@ cdef class FastPathWire:
             return False
         if sender is not self.leader_id:
             self.leader_id, self.leader_uuid = sender, self.names.wire(sender)
-        if <bytes> head[DESTINATION] != self.uuid or <bytes> head[CALLER] != self.leader_uuid:
+        if <bytes> head[HEAD_DESTINATION] != self.uuid or <bytes> head[HEAD_CALLER] != self.leader_uuid:
             return False
         call = IncomingCall.__new__(IncomingCall, request)
         call.route = route
@@ -147,12 +135,12 @@ cdef bint _read_update(tuple head, tuple parts, Update* update) except -1:
     cdef int kind
     cdef tuple run
     cdef list runs = parts[RUNS]
-    cdef uint64_t safe_time = head[SAFE_TIME], time_floor = head[TIME_FLOOR], last_timestamp = parts[LAST_TIMESTAMP]
+    cdef uint64_t safe_time = head[HEAD_SAFE_TIME], time_floor = head[HEAD_TIME_FLOOR], last_timestamp = parts[LAST_TIMESTAMP]
     if max(safe_time, time_floor, last_timestamp) > TIMESTAMP_MAX or not time_floor or len(runs) > 1:
         return False
-    preceding_term, update.preceding_index = <tuple> head[PRECEDING]
-    update.term, update.committed_index = head[TERM], head[COMMITTED_INDEX]
-    update.all_replicated_index = head[ALL_REPLICATED_INDEX]
+    preceding_term, update.preceding_index = <tuple> head[HEAD_PRECEDING]
+    update.term, update.committed_index = head[HEAD_TERM], head[HEAD_COMMITTED_INDEX]
+    update.all_replicated_index = head[HEAD_ALL_REPLICATED_INDEX]
     update.safe_time, update.time_floor, update.last_timestamp = safe_time, time_floor, last_timestamp
     update.count = update.size_bytes = 0
     if runs:

@@ -39,18 +39,17 @@ from consensus.raft.messages import (
 )
 from consensus.raft.origin import Origin
 from consensus.transport import wire
+from consensus.transport._native import FastPathWire, IncomingCall, fixed64_field
 from consensus.transport.addresses import join_address, split_address
 from consensus.transport.configs import config_from
 from consensus.transport.extras import GROUP_ID_FIELD
 from consensus.transport.failure_messages import why_failed
-from consensus.transport.fast_path_wire import FastPathWire, IncomingCall
 from consensus.transport.identity import generic_service
 from consensus.transport.names import Names
 from consensus.transport.peers import Peers, default_options
 from consensus.transport.ports import ReplicaAdmin, TabletCopier
 from consensus.transport.routes import Deliver, OnConnection, Route
 from consensus.transport.service import SERVICE, ConsensusService
-from kudu_storage._native.messages.consensus_ops import fixed64_field
 from kudu_storage.errors import BadFrame, InvalidArgument, RemoteError, RpcBackpressure, RpcError
 from kudu_storage.protos import pb
 from kudu_storage.rpc.connection import ClientConnection, OnDone, Reply

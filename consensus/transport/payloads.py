@@ -10,8 +10,8 @@ from collections.abc import Sequence
 from typing import Any, Final, NamedTuple
 
 from consensus.raft.messages import LogEnd, Run
-from kudu_storage._native.messages.consensus_ops import ops_field, split_request
-from kudu_storage._native.wal.operations import look
+from consensus.transport._native import ops_field, split_request
+from kudu_storage._native.wal import look
 
 _ALL: Final = 1 << 62
 

@@ -10,8 +10,8 @@ from typing import Protocol
 from consensus.raft.inputs import SendFailed
 from consensus.raft.messages import Message
 from consensus.raft.status import Status
+from consensus.transport._native import FastPathWire, IncomingCall
 from consensus.transport.codes import TabletRefusal
-from consensus.transport.fast_path_wire import FastPathWire, IncomingCall
 from consensus.transport.names import Names
 from consensus.transport.ports import ReplicaAdmin, TabletCopier
 from kudu_storage.rpc.core.codes import RpcCode

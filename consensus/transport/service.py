@@ -10,8 +10,8 @@ from collections.abc import Awaitable, Callable
 from typing import Any, Final
 
 from consensus.transport import admin
+from consensus.transport._native import IncomingCall, UpdateHandler
 from consensus.transport.codes import AppStatus, TabletError, TabletRefusal, set_error
-from consensus.transport.fast_path_wire import IncomingCall, UpdateHandler
 from consensus.transport.names import Names
 from consensus.transport.ports import ReplicaAdmin, TabletCopier
 from consensus.transport.routes import Route

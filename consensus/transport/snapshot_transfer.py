@@ -23,7 +23,7 @@ from weakref import WeakKeyDictionary
 
 from consensus.transport.krpc import Endpoint, KrpcTransport
 from consensus.transport.ports import ReplicaAdmin
-from kudu_storage._native.base.crc32c import crc32c
+from kudu_storage._native.base import crc32c
 from kudu_storage.background.blocking import in_thread
 from kudu_storage.background.tasks import shielded
 from kudu_storage.common.limits import MIB

@@ -1,6 +1,6 @@
 """Converts the core's messages to and from the bytes of Kudu's ConsensusService. Pure.
 
-Operations pass as native slices (_native/messages/consensus_ops), so nothing here runs per operation. The other fields
+Operations pass as native slices (consensus_ops.pyx), so nothing here runs per operation. The other fields
 of an update and its response are also handled natively in the common case (consensus_fields). Protobuf handles the
 rest.
 
@@ -20,6 +20,14 @@ from google.protobuf.message import DecodeError
 from consensus.raft.inputs import SendFailed, SendFailure
 from consensus.raft.messages import Kind, Run, UpdateRequest, UpdateResponse, VoteRequest, VoteResponse
 from consensus.raft.refusals import UpdateError
+from consensus.transport._native import (
+    fixed64_field,
+    make_update_head,
+    make_update_response,
+    split_request,
+    update_head,
+    update_response,
+)
 from consensus.transport.codes import (
     CONSENSUS_ERRORS,
     WITHHELD,
@@ -46,13 +54,6 @@ from consensus.transport.extras import (
 )
 from consensus.transport.names import Names
 from consensus.transport.payloads import Operations
-from kudu_storage._native.messages.consensus_fields import (
-    make_update_head,
-    make_update_response,
-    update_head,
-    update_response,
-)
-from kudu_storage._native.messages.consensus_ops import fixed64_field, split_request
 from kudu_storage.common.opid import MINIMUM_OPID, OpId
 from kudu_storage.errors import BadFrame
 from kudu_storage.protos import pb

@@ -12,9 +12,9 @@ import logging
 from pathlib import Path
 from typing import Final
 
-from consensus.member.clock import elapsed_us
-from kudu_storage.common.hybrid_clock import AHEAD_US_MAX, HybridClock
-from kudu_storage.common.hybrid_time import from_micros
+from consensus.member._native import elapsed_us
+from kudu_storage._native.base import HybridClock
+from kudu_storage.common.hybrid_time import AHEAD_US_MAX, from_micros
 from kudu_storage.errors import KuduStorageError
 from kudu_storage.fs.files import kinds
 from kudu_storage.fs.files.presence import exists

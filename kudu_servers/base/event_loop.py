@@ -2,7 +2,7 @@
 import asyncio
 import selectors
 
-from kudu_storage.rpc.core.loop_base import LoopBase
+from kudu_storage.rpc.core._native import LoopBase
 
 
 class ServerLoop(LoopBase, asyncio.SelectorEventLoop):

@@ -5,7 +5,7 @@ from typing import Any, Final
 
 from consensus.transport.identity import GENERIC
 from kudu_servers.base.flags import Flags
-from kudu_storage.common.hybrid_clock import HybridClock, system_us
+from kudu_storage._native.base import HybridClock, system_us
 from kudu_storage.common.hybrid_time import from_micros
 from kudu_storage.errors import InvalidArgument, Unsupported
 from kudu_storage.protos import pb

@@ -21,8 +21,16 @@ from typing import Final
 from kudu_servers.base.flags import Flags
 from kudu_servers.base.process_memory import ProcessMemory
 from kudu_servers.tablet_replica.memory_gate import MemoryGate
-from kudu_storage._native.base import arena, buffer_pool, heap
-from kudu_storage._native.wal import batch
+from kudu_storage._native.base import (
+    drop_kept_buffers,
+    drop_spare_chunks,
+    kept_buffer_bytes,
+    limit_kept_buffers,
+    recycle_chunks,
+    spare_chunk_bytes,
+    trim_malloc,
+)
+from kudu_storage._native.wal import drop_kept_batches, kept_batch_bytes
 from kudu_storage.background.blocking import in_thread
 from kudu_storage.background.tasks import start_task
 from kudu_storage.common.limits import MIB
@@ -94,10 +102,10 @@ class MemoryLimit:
         Spare chunks count as free, and are unmapped as soon as their place is needed. Any thread may call it.
         """
         assert self.process is not None
-        spare, cached = arena.spare_bytes(), self._cached_bytes()
+        spare, cached = spare_chunk_bytes(), self._cached_bytes()
         free = self.limit_bytes - self._margin_bytes - self.process.resident_bytes() - (self.cache_bytes - cached)
         if spare and free < self.gate.scan_bytes:
-            arena.drop_spare_chunks(self.gate.scan_bytes - free)
+            drop_spare_chunks(self.gate.scan_bytes - free)
         return free + spare
 
     def lendable_bytes(self) -> int:
@@ -132,8 +140,8 @@ class MemoryLimit:
             self.limit_bytes, self.gate.process = 0, None
         self._limit_log_caches()
         if self.process is not None:
-            arena.recycle_chunks(limit // 4)
-            buffer_pool.limit_kept((limit or _NO_LIMIT) // 64)
+            recycle_chunks(limit // 4)
+            limit_kept_buffers((limit or _NO_LIMIT) // 64)
             if limit:
                 _log.info("the memory limit of the process is %d MiB", limit // MIB)
             elif flag > 0:
@@ -172,12 +180,12 @@ class MemoryLimit:
                 idle_at = now() + _IDLE_AFTER_S
             was_idle, is_idle = is_idle, now() >= idle_at
             if is_idle:
-                arena.drop_spare_chunks()
+                drop_spare_chunks()
             if now() >= emptied_at + _POOL_INTERVAL_S:
                 emptied_at, unpooled_bytes = now(), unpooled_bytes + _empty_pools()
             if is_idle and unpooled_bytes >= MIB:
                 with contextlib.suppress(RuntimeError, MemoryError):        # no thread can be started just now
-                    await in_thread(heap.trim_malloc)
+                    await in_thread(trim_malloc)
                     unpooled_bytes = 0
             is_tight = bool(self.limit_bytes) and sizes[0] * MIB + self.gate.scan_bytes > self.limit_bytes // 2
             if is_tight:
@@ -197,18 +205,18 @@ class MemoryLimit:
         began = time.thread_time()
         usage, limit = process.usage(), self.limit_bytes or _NO_LIMIT
         if usage.slack > min(limit // 16, _SLACK_BYTES_MAX) or usage.resident > limit - self._margin_bytes // 2:
-            heap.trim_malloc()
+            trim_malloc()
         return time.thread_time() - began
 
 
 def pooled_bytes() -> int:
     """Return the size of the buffers that this process keeps for reuse."""
-    return buffer_pool.kept_bytes() + batch.kept_bytes()
+    return kept_buffer_bytes() + kept_batch_bytes()
 
 
 def _empty_pools() -> int:
     """Free the buffers that are kept for reuse, and return their size."""
     size_bytes = pooled_bytes()
-    buffer_pool.drop_all()
-    batch.drop_all()
+    drop_kept_buffers()
+    drop_kept_batches()
     return size_bytes

@@ -3,8 +3,15 @@ import os
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from kudu_storage._native.base import arena, heap
-from kudu_storage._native.wal.huge_pages import mapped_bytes
+from kudu_storage._native.base import (
+    arena_growth_bytes,
+    malloc_bytes,
+    python_growth_bytes,
+    spare_chunk_bytes,
+    trim_malloc,
+    tune_malloc,
+)
+from kudu_storage._native.wal import mapped_bytes
 
 _STATM: Final = "/proc/self/statm"
 _PAGE_BYTES: Final = os.sysconf("SC_PAGE_SIZE")
@@ -46,8 +53,8 @@ class ProcessMemory:
 
     def __init__(self) -> None:
         # By default each thread gets a heap of its own, whose free memory no other thread can use.
-        heap.tune_malloc(max(1, len(os.sched_getaffinity(0)) // _CORES_PER_HEAP))
-        heap.trim_malloc()
+        tune_malloc(max(1, len(os.sched_getaffinity(0)) // _CORES_PER_HEAP))
+        trim_malloc()
         self._statm = os.open(_STATM, os.O_RDONLY | os.O_CLOEXEC)
         self._objects_at_start = 0
         self._objects_at_start = self.usage().slack
@@ -57,10 +64,10 @@ class ProcessMemory:
 
     def usage(self) -> Usage:
         """Measure all allocators. This walks malloc's free lists, so the event loop must not call it."""
-        allocated = heap.malloc_bytes() + mapped_bytes()
+        allocated = malloc_bytes() + mapped_bytes()
         resident, code = self._sizes()
-        return Usage(resident, code, self._objects_at_start + heap.python_growth_bytes(), arena.grown_bytes(),
-                     arena.spare_bytes(), allocated)
+        return Usage(resident, code, self._objects_at_start + python_growth_bytes(), arena_growth_bytes(),
+                     spare_chunk_bytes(), allocated)
 
     def _sizes(self) -> tuple[int, int]:
         return _sizes_of(os.pread(self._statm, 256, 0))

@@ -13,7 +13,7 @@ from contextlib import AsyncExitStack
 from dataclasses import replace
 from typing import Any, Final
 
-from consensus.member.clock import elapsed_us
+from consensus.member._native import elapsed_us
 from consensus.transport.addresses import check_callable, is_wildcard, join_address
 from consensus.transport.krpc import Endpoint, TransportOptions
 from consensus.transport.peers import default_options
@@ -38,8 +38,8 @@ from kudu_servers.base.web_login import WebLogin
 from kudu_servers.security.keyring import Keyring
 from kudu_servers.security.member_certificate import MemberCertificate
 from kudu_servers.tablet_replica.shared import Shared, TabletOptions
+from kudu_storage._native.base import HybridClock
 from kudu_storage.background.blocking import in_thread
-from kudu_storage.common.hybrid_clock import HybridClock
 from kudu_storage.common.limits import MIB
 from kudu_storage.common.version import __version__
 from kudu_storage.errors import ConnectionLost, InvalidArgument

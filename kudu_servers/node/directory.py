@@ -13,7 +13,7 @@ from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Any, Final
 
-from kudu_storage._native.base.lock_file import LockFile
+from kudu_storage._native.base import LockFile
 from kudu_storage.common import shell
 from kudu_storage.common.disk_errors import disk_errors
 from kudu_storage.errors import BadChecksum, BadFormat, DirectoryLocked, NoSpace

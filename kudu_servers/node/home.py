@@ -17,7 +17,7 @@ from kudu_servers.node.directory import NodeLock, Record, read_arguments, read_r
 from kudu_servers.node.local_reads import LocalReplicas
 from kudu_servers.node.settings import Settings, master_address
 from kudu_servers.node.supervisor import Supervisor, claim, name_in
-from kudu_storage._native.base.uninterrupted import threads_are_greenlets
+from kudu_storage._native.base import threads_are_greenlets
 from kudu_storage.background.threads import sleep
 from kudu_storage.client.cluster.addresses import Address
 from kudu_storage.errors import InvalidArgument, TabletClosed

@@ -12,8 +12,8 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, Final
 
-from kudu_storage._native.rows.wanted_keys import RowLookup, WantedKeys
-from kudu_storage._native.scans.point_reader import PointReader
+from kudu_storage._native.rows import RowLayout, RowLookup, WantedKeys
+from kudu_storage._native.tablet import PointReader
 from kudu_storage.client.cluster.addresses import Address
 from kudu_storage.client.cluster.attempts import PATIENCE_S, Attempt
 from kudu_storage.client.cluster.lookups import Lookup, TableKeys
@@ -32,7 +32,6 @@ from kudu_storage.table.result import Row
 from kudu_storage.tablet.scans.range_reads import Blocks, merge_ranges, read_range, read_short_range
 lazy from kudu_servers.tablet_manager.manager import TabletManager
 lazy from kudu_servers.tablet_replica.replicated import ReplicatedTablet
-lazy from kudu_storage._native.rows.layout import RowLayout
 lazy from kudu_storage.client.base_client import BaseClient
 lazy from kudu_storage.client.cluster.cluster import Cluster
 

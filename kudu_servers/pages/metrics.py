@@ -14,7 +14,7 @@ from prometheus_client.samples import Sample
 
 from kudu_servers.pages.kudu_metrics.histograms import quantiles_s
 from kudu_servers.pages.site import Row, paced
-from kudu_storage.common.durations import BOUNDS_S, Durations
+from kudu_storage._native.base import BOUNDS_S, Durations
 
 _TABLET_COUNTS: Final = {
     "tablets": "Number of tablets, excluding deleted ones.",

@@ -15,8 +15,8 @@ from kudu_servers.base.process_memory import resident_bytes
 from kudu_servers.base.server import VERSION
 from kudu_servers.pages.metrics import Entity, summary
 from kudu_servers.pages.site import Page, Query, Row, Sections, Site, paced
+from kudu_storage._native.base import Durations
 from kudu_storage.common.certificate_expiry import expiry_warning
-from kudu_storage.common.durations import Durations
 from kudu_storage.fs.files.space import disk_space
 from kudu_storage.protos import enum_name
 from kudu_storage.rpc.call_log import SLOW_CALLS_MAX, CallRecord

@@ -13,7 +13,7 @@ from kudu_servers.pages.metrics import Entity
 from kudu_servers.pages.replica_view import ReplicaView, stages_of
 from kudu_servers.pages.site import Query, Row, paced
 from kudu_servers.tablet_replica.replicated import ReplicatedTablet
-from kudu_storage.common.durations import Durations
+from kudu_storage._native.base import Durations
 from kudu_storage.errors import InvalidArgument, KuduStorageError
 from kudu_storage.local_replica.replicated import BlockCache
 

@@ -8,7 +8,7 @@ from kudu_servers.base.generic import printable
 from kudu_servers.pages.site import Row
 from kudu_servers.tablet_replica.replicated import ReplicatedTablet
 from kudu_servers.tablet_replica.shared import Shared
-from kudu_storage.common.durations import Durations
+from kudu_storage._native.base import Durations
 
 
 @dataclass(slots=True)

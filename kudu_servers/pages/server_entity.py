@@ -14,7 +14,7 @@ from kudu_servers.pages.kudu_metrics.definitions import HANDLER_LATENCY, REPLICA
 from kudu_servers.pages.kudu_metrics.entities import KuduEntity, Value
 from kudu_servers.pages.replica_view import ReplicaView
 from kudu_servers.pages.site import Site, paced
-from kudu_storage.common.durations import Durations
+from kudu_storage._native.base import Durations
 from kudu_storage.fs.files.space import disk_space
 from kudu_storage.local_replica.replicated import MeteredBlockCache, bytes_read
 

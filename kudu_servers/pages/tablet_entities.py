@@ -13,7 +13,7 @@ from kudu_servers.pages.replica_view import ReplicaView, stages_of
 from kudu_servers.pages.schemas import partition_text
 from kudu_servers.pages.site import paced
 from kudu_servers.tablet_replica.replicated import ReplicatedTablet
-from kudu_storage.common.durations import Durations
+from kudu_storage._native.base import Durations
 from kudu_storage.errors import KuduStorageError
 from kudu_storage.tablet.maintenance.delta_policy import DeltaFileFacts
 from kudu_storage.tablet.maintenance.rowset_layout import average_height

@@ -10,8 +10,7 @@ from typing import Any, Final, NamedTuple
 
 from google.protobuf.message import DecodeError
 
-from kudu_storage._native.base.crc32c import crc32c
-from kudu_storage._native.encoding.fields import field_prefix, varint_field
+from kudu_storage._native.base import crc32c, field_prefix, varint_field
 from kudu_storage.common.limits import MIB
 from kudu_storage.common.tablet_files import SUPERBLOCK, FileId, FileKind, block, segment
 from kudu_storage.errors import BadFrame, CopyRefused, CopySessionLost, KuduStorageError, RemoteError

@@ -18,15 +18,15 @@ from consensus.raft.inputs import Start
 from consensus.raft.messages import VoteRequest, VoteResponse
 from consensus.raft.state import Recovered
 from consensus.raft.status import Status
+from consensus.transport._native import IncomingCall
 from consensus.transport.codes import AppStatus, TabletError, TabletRefusal, set_error
-from consensus.transport.fast_path_wire import IncomingCall
 from consensus.transport.krpc import Endpoint
 from consensus.transport.ports import TabletCopier
 from consensus.transport.routes import Route
 from consensus.transport.wire import encode_vote_response
+from kudu_storage._native.base import HybridClock
 from kudu_storage.background.blocking import in_thread
 from kudu_storage.background.tasks import start_task
-from kudu_storage.common.hybrid_clock import HybridClock
 from kudu_storage.common.opid import MINIMUM_OPID, OpId
 from kudu_storage.common.shortages import is_shortage
 from kudu_storage.errors import KuduStorageError

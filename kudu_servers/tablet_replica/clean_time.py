@@ -7,7 +7,7 @@ import asyncio
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
-from kudu_servers.tablet_replica._clean_time import CleanTimeBase
+from kudu_servers.tablet_replica._native import CleanTimeBase
 
 
 class CleanTime(CleanTimeBase):

@@ -22,7 +22,7 @@ from consensus.member.member import BATCH_BYTES_MAX, Member
 from consensus.member.ports import Outcome
 from consensus.transport.codes import TabletRefusal
 from kudu_servers.tablet_replica import responses
-from kudu_servers.tablet_replica._proposer import ProposerBase
+from kudu_servers.tablet_replica._native import ProposerBase
 from kudu_servers.tablet_replica.shared import Shared
 from kudu_storage.background.tasks import shielded
 from kudu_storage.common.limits import KIB, MIB

@@ -12,8 +12,7 @@ from collections.abc import Callable
 from typing import Final, Protocol
 
 from consensus.member.member import Member
-from kudu_servers.tablet_replica._machine import MachineBase
-from kudu_servers.tablet_replica._proposer import Stages
+from kudu_servers.tablet_replica._native import MachineBase, Stages
 from kudu_servers.tablet_replica.clean_time import CleanTime
 from kudu_servers.tablet_replica.shared import Shared
 from kudu_storage.background.tasks import shielded

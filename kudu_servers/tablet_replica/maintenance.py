@@ -5,7 +5,7 @@ from collections import Counter, defaultdict
 from collections.abc import Callable
 from typing import Final
 
-from kudu_storage.common.durations import Durations
+from kudu_storage._native.base import Durations
 from kudu_storage.common.hybrid_time import from_micros
 from kudu_storage.errors import CorruptionError, KuduStorageError, LogPoisoned, NoSpace, NoSuchBlock
 from kudu_storage.local_replica.lifecycle.maintained import MaintainedTablet

@@ -15,7 +15,7 @@ from consensus.member.member import Member
 from consensus.raft.effects import Role
 from consensus.transport.codes import AppStatus, TabletError, TabletRefusal
 from kudu_servers.tablet_replica import responses
-from kudu_servers.tablet_replica._proposer import ProposerBase
+from kudu_servers.tablet_replica._native import ProposerBase
 from kudu_servers.tablet_replica.decider import Decider
 from kudu_servers.tablet_replica.shared import Shared
 from kudu_storage.background.tasks import shielded

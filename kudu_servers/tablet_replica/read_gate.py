@@ -14,7 +14,7 @@ Runs on one loop's thread.
 """
 from typing import Final
 
-from consensus.member.clock import elapsed_us
+from consensus.member._native import elapsed_us
 from consensus.raft.state import State
 from kudu_servers.tablet_replica.machine import TabletMachine
 from kudu_servers.tablet_replica.shared import Shared

@@ -26,7 +26,7 @@ from consensus.raft.inputs import AdvanceSafeTime
 from consensus.raft.status import Status
 from consensus.transport.ports import TabletCopier
 from kudu_servers.tablet_replica import responses
-from kudu_servers.tablet_replica._proposer import stamp
+from kudu_servers.tablet_replica._native import stamp
 from kudu_servers.tablet_replica.admin import TabletAdmin
 from kudu_servers.tablet_replica.bootstrap import OpenedTablet
 from kudu_servers.tablet_replica.counts import MemoryRejections, ScanCounts
@@ -39,9 +39,9 @@ from kudu_servers.tablet_replica.read_gate import ReadGate
 from kudu_servers.tablet_replica.shared import Shared
 from kudu_servers.tablet_replica.slow_log import SlowLog, SyncLatency
 from kudu_servers.tablet_replica.transport import TabletTransport
+from kudu_storage._native.base import Durations
 from kudu_storage.background.blocking import in_thread
 from kudu_storage.background.tasks import shielded, start_task
-from kudu_storage.common.durations import Durations
 from kudu_storage.common.hybrid_time import to_micros
 from kudu_storage.common.limits import START_PATIENCE_S
 from kudu_storage.common.opid import OpId

@@ -5,8 +5,8 @@ import asyncio
 from typing import Final
 
 from consensus.transport.codes import AppStatus, TabletError, TabletRefusal
-from kudu_storage.common.hybrid_clock import AHEAD_US_MAX, system_us
-from kudu_storage.common.hybrid_time import to_micros
+from kudu_storage._native.base import system_us
+from kudu_storage.common.hybrid_time import AHEAD_US_MAX, to_micros
 from kudu_storage.errors import InvalidArgument, NotLeader, ProposalsFull, ReplicaClosed, Timeout
 from kudu_storage.local_replica.replicated import timestamp_of
 from kudu_storage.local_replica.replicated.admission import Unfit

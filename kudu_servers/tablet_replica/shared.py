@@ -4,15 +4,15 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from consensus.member.clock import LoopClock, SystemRandom
+from consensus.member._native import LoopClock, SystemRandom
 from consensus.raft.timing import TABLET_TIMING, Timing
 from consensus.transport import Endpoint
 from kudu_servers.tablet_replica.coalesced_heartbeats import Heartbeats
 from kudu_servers.tablet_replica.memory_gate import MemoryGate
 from kudu_servers.tablet_replica.slow_log import SyncLatency
-from kudu_storage._native.wal.log_caches import LogCaches
+from kudu_storage._native.base import HybridClock
+from kudu_storage._native.wal import LogCaches
 from kudu_storage.background.loop_pool import LoopPool
-from kudu_storage.common.hybrid_clock import HybridClock
 from kudu_storage.common.limits import MIB, RPC_FRAME_BYTES_MAX
 from kudu_storage.fs import Disk
 from kudu_storage.fs.roots import ServerRoots

@@ -19,8 +19,8 @@ from typing import Final
 from consensus.transport.codes import TabletRefusal
 from kudu_servers.tablet_replica.replicated import ReplicatedTablet
 from kudu_servers.tserver.authorization import TableAccess
+from kudu_storage._native.base import HybridClock
 from kudu_storage.background.blocking import in_thread
-from kudu_storage.common.hybrid_clock import HybridClock
 from kudu_storage.common.hybrid_time import TIMESTAMP_MAX
 from kudu_storage.common.limits import KIB
 from kudu_storage.common.opid import AppliedPoint

@@ -23,8 +23,8 @@ from typing import Final
 
 from consensus.transport.identity import GENERIC
 from kudu_servers.base.generic import CLOCK_SERVICE
+from kudu_storage._native.base import LEAP_US_MAX, HybridClock, system_us
 from kudu_storage.background.tasks import start_task
-from kudu_storage.common.hybrid_clock import LEAP_US_MAX, HybridClock, system_us
 from kudu_storage.common.hybrid_time import from_micros, to_micros
 from kudu_storage.errors import NoSuchMethod, RemoteError, RpcError, ServerTooBusy, ServerUnavailable
 from kudu_storage.protos import pb

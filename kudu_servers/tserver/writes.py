@@ -1,7 +1,7 @@
 """TabletServerService.Write: native code parses the request, and the tablet responds to it."""
 from collections.abc import Callable
 
-from kudu_servers.tablet_replica._proposer import WriteHandler
+from kudu_servers.tablet_replica._native import WriteHandler
 from kudu_servers.tablet_replica.replicated import ReplicatedTablet
 from kudu_servers.tserver.authorization import TableAccess
 from kudu_storage.rpc.services import Handler

@@ -1,9 +1,11 @@
-"""The Cython code for formats and rows. It knows neither tablets nor peers, and holds no policy.
+"""The Cython code for formats and rows. It knows no peers, and holds no policy.
 
-Native code that does know them, such as Raft's fast path, lies beside its Python code. The packages here form six
-layers (docs/architecture.md): each is one extension module, `_extension.pyx`, which includes the package's files and
-cimports from lower layers. Every read of outside bytes goes through a checked cursor (`encoding/cursor.pxd`).
-Functions marked `nogil` never call Python.
+Each .pyx file here is an extension module, which includes the files of one or more directories beside it. Its stub
+names the file that defines each class and function. A module cimports only from those before it in this list: `base`,
+`wal`, `rows`, `stores`, `tablet`. The RPC protocol and Raft have a `_native` module beside their Python code.
+
+Every read of outside bytes goes through a checked cursor (`encoding/cursor.pxd`). Functions marked `nogil` never call
+Python.
 """
 try:
     from kudu_storage._native.base import crc32c as _probe  # noqa: F401

@@ -15,7 +15,7 @@ from kudu_storage.admin.rebalancing.machines import Machines
 from kudu_storage.admin.tablet_health import TabletHealth as TabletHealth
 from kudu_storage.admin.tablet_health import tablet_health
 from kudu_storage.client.cluster import statuses
-from kudu_storage.common.hybrid_clock import AHEAD_US_MAX
+from kudu_storage.common.hybrid_time import AHEAD_US_MAX
 from kudu_storage.common.majority import is_majority
 from kudu_storage.protos import pb
 

@@ -2,7 +2,7 @@
 import re
 from typing import Final
 
-from kudu_storage._native.base.crc32c import crc32c
+from kudu_storage._native.base import crc32c
 
 STATE_TABLE: Final = "kudu_storage_copies"      # the checkpoints of `table copy --follow`
 _INCOMPLETE: Final = "_incomplete_restore_"

@@ -9,10 +9,8 @@ from dataclasses import dataclass, field
 from typing import Final
 from uuid import uuid4
 
-from kudu_storage._native.base.uninterrupted import uninterrupted
-from kudu_storage._native.columns.arrow import ArrowStream
-from kudu_storage._native.columns.block import ColumnBlock
-from kudu_storage._native.columns.generated import generated_block
+from kudu_storage._native.base import uninterrupted
+from kudu_storage._native.rows import ArrowStream, ColumnBlock, generated_block
 from kudu_storage.client.arrow_writes import Connected, write_frame
 from kudu_storage.client.cluster.partitioning import HashLevel, Partitions
 from kudu_storage.client.schema import INT32, INT64, STRING, schema_builder

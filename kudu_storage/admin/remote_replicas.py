@@ -28,7 +28,7 @@ from kudu_storage.errors import ClusterError, RpcError
 from kudu_storage.protos import enum_name, pb
 from kudu_storage.rpc.proxy import Answer, CallOptions
 from kudu_storage.schema.schema import Schema
-lazy from kudu_storage._native.columns.block import ColumnBlock
+lazy from kudu_storage._native.rows import ColumnBlock
 lazy from kudu_storage.client.cluster.servers import Servers
 
 TOMBSTONED: Final = "TABLET_DATA_TOMBSTONED"

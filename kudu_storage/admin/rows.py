@@ -1,7 +1,7 @@
 """Finds a row, or the tablet that would hold it, by its primary key."""
 from collections.abc import Sequence
 
-from kudu_storage._native.columns.block import ColumnBlock
+from kudu_storage._native.rows import ColumnBlock
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.table_scan import TableScan

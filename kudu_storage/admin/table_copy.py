@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from uuid import uuid4
 
-from kudu_storage._native.columns.block import ColumnBlock
+from kudu_storage._native.rows import ColumnBlock
 from kudu_storage.admin.alterations import settable_configs
 from kudu_storage.admin.placement import PlacedTablet, tablets_of
 from kudu_storage.admin.policy_copy import carry_policy, carry_version_column

@@ -8,7 +8,7 @@ from collections import deque
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
-from kudu_storage._native.columns.block import ColumnBlock
+from kudu_storage._native.rows import ColumnBlock
 from kudu_storage.background.tasks import start_task
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.consistency import ReadLevel

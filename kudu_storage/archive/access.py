@@ -6,7 +6,7 @@ from datetime import timedelta
 from pathlib import Path
 from typing import cast
 
-from kudu_storage._native.base.disk import Disk
+from kudu_storage._native.base import Disk
 from kudu_storage.archive.stored.files import Repository
 from kudu_storage.archive.stored.records import Record
 from kudu_storage.common import arguments

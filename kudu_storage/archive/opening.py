@@ -20,8 +20,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Final
 
-from kudu_storage._native.base.disk import Disk
-from kudu_storage._native.base.lock_file import LockFile
+from kudu_storage._native.base import Disk, LockFile
 from kudu_storage.archive import access
 from kudu_storage.archive.backing_up import store_backup
 from kudu_storage.archive.catalog import Catalog, open_catalog

@@ -16,7 +16,7 @@ from datetime import datetime
 from pathlib import Path
 from typing import Final
 
-from kudu_storage._native.base.disk import Disk
+from kudu_storage._native.base import Disk
 from kudu_storage.archive import access
 from kudu_storage.archive.access import AnyPath, Key
 from kudu_storage.archive.catalog import Catalog, open_catalog

@@ -19,7 +19,7 @@ lazy import concurrent.futures
 lazy from asyncio import AbstractEventLoop, Future
 lazy from concurrent.futures import Executor, ThreadPoolExecutor
 
-from kudu_storage._native.base.uninterrupted import threads_are_greenlets
+from kudu_storage._native.base import threads_are_greenlets
 from kudu_storage.background.deferred_logging import get_logger
 from kudu_storage.common.time_limits import given_up_when
 from kudu_storage.process.event_loop import running_loop

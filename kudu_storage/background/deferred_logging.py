@@ -10,7 +10,7 @@ import logging
 from collections import deque
 from typing import Final
 
-from kudu_storage._native.base.step_lock import Gate
+from kudu_storage._native.base import Gate
 from kudu_storage.background.threads import is_background_thread, new_lock, start_thread, system_ident
 from kudu_storage.process.forks import after_fork_in_child
 from kudu_storage.process.process_end import at_process_end

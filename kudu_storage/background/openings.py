@@ -9,7 +9,7 @@ from collections.abc import Callable
 from typing import Any, Protocol
 lazy from concurrent.futures import ThreadPoolExecutor
 
-from kudu_storage._native.base.step_lock import StepEvent
+from kudu_storage._native.base import StepEvent
 from kudu_storage.background.blocking import withdrawable
 from kudu_storage.background.threads import is_background_thread
 from kudu_storage.common.pacer import Pacer

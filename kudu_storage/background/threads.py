@@ -12,8 +12,7 @@ import time
 from collections.abc import Callable
 from typing import Final
 
-from kudu_storage._native.base.step_lock import Gate, StepEvent
-from kudu_storage._native.base.uninterrupted import threads_are_greenlets
+from kudu_storage._native.base import Gate, StepEvent, threads_are_greenlets
 from kudu_storage.errors import Unsupported
 from kudu_storage.process.forks import after_fork_in_child
 from kudu_storage.process.unpatched import original

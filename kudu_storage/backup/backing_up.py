@@ -14,7 +14,7 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, replace
 from typing import Final
 
-from kudu_storage._native.columns.block import ColumnBlock
+from kudu_storage._native.rows import ColumnBlock
 from kudu_storage.admin.internal_tables import STATE_TABLE
 from kudu_storage.background.blocking import in_thread
 from kudu_storage.background.tasks import shielded, start_task

@@ -14,7 +14,7 @@ from contextlib import suppress
 from dataclasses import asdict, dataclass, field, replace
 from typing import Any, Final
 
-from kudu_storage._native.columns.block import ColumnBlock
+from kudu_storage._native.rows import ColumnBlock
 from kudu_storage.admin.internal_tables import STATE_TABLE
 from kudu_storage.backup.copy_columns import CopiedColumn
 from kudu_storage.backup.definition import open_table

@@ -11,7 +11,7 @@ import json
 from dataclasses import dataclass, field
 from typing import Any, BinaryIO, Final
 
-from kudu_storage._native.base.cipher import HEADER_BYTES, FileCipher, ServerKey
+from kudu_storage._native.base import HEADER_BYTES, FileCipher, ServerKey
 from kudu_storage.backup.manifest import checksum_of
 from kudu_storage.errors import BadChecksum, BadFormat, MissingKey, WrongKey
 from kudu_storage.fs.files.key_providers import CLUSTER_KEY_VERSION, KeyProvider, WrappedKey

@@ -23,8 +23,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
-from kudu_storage._native.columns.arrow import ArrowStream
-from kudu_storage._native.columns.block import ColumnBlock
+from kudu_storage._native.rows import ArrowStream, ColumnBlock
 from kudu_storage.admin.policy_copy import carry_policy, has_active_policy, longer_retention, would_drop
 from kudu_storage.admin.ranges.policy import KEEP, PAUSED, UNIT
 from kudu_storage.admin.table_copy import CopySettings, hash_levels, key_range, require_same_columns

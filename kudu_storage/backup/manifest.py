@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from dataclasses import asdict, dataclass, field, replace
 from typing import BinaryIO, Final
 
-from kudu_storage._native.base.crc32c import crc32c
+from kudu_storage._native.base import crc32c
 from kudu_storage.backup.metadata import cell_of_text, text_of_cell
 from kudu_storage.changes.checkpoints import applied_points_of
 from kudu_storage.client.cluster.tables import TableInfo

@@ -14,7 +14,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
-from kudu_storage._native.base.lock_file import LockFile
+from kudu_storage._native.base import LockFile
 from kudu_storage.backup import layout
 from kudu_storage.backup.manifest import FileSum
 from kudu_storage.backup.uploading import RemoteStaging

@@ -3,7 +3,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from kudu_storage._native.applying.decisions import cell_value
+from kudu_storage._native.tablet import cell_value
 from kudu_storage.changes.checkpoints import Bounds, Checkpoint
 from kudu_storage.schema.partition import HashDimension, PartitionSchema
 from kudu_storage.schema.raw_cells import any_cell_of

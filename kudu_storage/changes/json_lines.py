@@ -2,8 +2,7 @@
 import json
 from collections.abc import Iterable, Iterator
 
-from kudu_storage._native.columns.block import ColumnBlock
-from kudu_storage._native.columns.text import jsonl_pieces
+from kudu_storage._native.rows import ColumnBlock, jsonl_pieces
 from kudu_storage.changes.checkpoints import Checkpoint
 from kudu_storage.changes.events import Deleted, Event, RangeAdded, SchemaChanged, Upserted
 from kudu_storage.common.limits import MIB

@@ -21,8 +21,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from typing import Final
 
-from kudu_storage._native.columns.block import ColumnBlock
-from kudu_storage._native.columns.filter import BlockFilter
+from kudu_storage._native.rows import BlockFilter, ColumnBlock
 from kudu_storage.changes.checkpoints import Bounds, Position, checkpoint_of, position_of
 from kudu_storage.changes.events import Deleted, Event, RangeAdded, RangeDropped, SchemaChanged, Upserted
 from kudu_storage.common.hybrid_time import to_datetime

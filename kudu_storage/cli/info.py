@@ -9,8 +9,7 @@ from typing import Any
 import click
 lazy from google.protobuf.internal import api_implementation
 
-lazy from kudu_storage._native.base import crc32c
-lazy from kudu_storage._native.base.build_info import build_info
+lazy from kudu_storage._native.base import build_info, crc32c_engine
 lazy from kudu_storage.common.version import __version__
 
 # The CPU features that determine the choice of engines.
@@ -44,7 +43,7 @@ def collect() -> dict[str, Any]:
         "platform": platform.platform(),
         "cpu": _cpu(),
         "byte_order": sys.byteorder,
-        "crc32c_engine": crc32c.engine(),
+        "crc32c_engine": crc32c_engine(),
         "protobuf_engine": api_implementation.Type(),
         "packages": {name: _version(name) for name in _NEEDED},
         "optional_packages": {name: _version(name) for name in _OPTIONAL},

@@ -12,7 +12,7 @@ from typing import Any, BinaryIO, Final, cast
 
 import click
 
-lazy from kudu_storage._native.columns.block import ColumnBlock
+lazy from kudu_storage._native.rows import ColumnBlock
 lazy from kudu_storage.cli.row_output import Format, require_format, write_rows
 lazy from kudu_storage.errors import KuduStorageError
 lazy from kudu_storage.fs.files.output_file import open_output, require_writable

@@ -7,9 +7,7 @@ import codecs
 from collections.abc import Iterable, Iterator
 from typing import Any, BinaryIO, Final, Literal, get_args
 
-from kudu_storage._native.columns import text as row_text
-from kudu_storage._native.columns.arrow import ArrowStream
-from kudu_storage._native.columns.block import ColumnBlock
+from kudu_storage._native.rows import ArrowStream, ColumnBlock, csv_header, csv_pieces, jsonl_pieces
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.process.extras import import_pyarrow
@@ -36,11 +34,11 @@ def write_rows(blocks: Iterable[ColumnBlock], schema: Schema, format: Format, ou
     if format in ("arrow", "parquet"):
         return _write_with_pyarrow(blocks, schema, format, out, strings_as_binary)
     if format == "csv":
-        _write_all(out, (codecs.BOM_UTF8 if byte_order_mark else b"") + row_text.csv_header(schema, raw_text))
+        _write_all(out, (codecs.BOM_UTF8 if byte_order_mark else b"") + csv_header(schema, raw_text))
     rows = 0
     for block in blocks:
-        for piece in (row_text.csv_pieces(block, _PIECE_BYTES, raw_text, strings_as_binary) if format == "csv"
-                      else row_text.jsonl_pieces(block, _PIECE_BYTES, strings_as_binary)):
+        for piece in (csv_pieces(block, _PIECE_BYTES, raw_text, strings_as_binary) if format == "csv"
+                      else jsonl_pieces(block, _PIECE_BYTES, strings_as_binary)):
             _write_all(out, piece)
         rows += block.row_count
     return rows

@@ -20,7 +20,7 @@ from kudu_storage.cli.hybrid_time import time_bound
 from kudu_storage.cli.keys import require_log_key, with_file_keys, with_old_keys
 from kudu_storage.cli.row_files import row_file, with_csv_options, with_strings_as_binary
 from kudu_storage.cli.units import FractionalSeconds
-lazy from kudu_storage._native.wal.entry import parse_batch
+lazy from kudu_storage._native.wal import parse_batch
 lazy from kudu_storage.archive.repairing import StoredBackups
 lazy from kudu_storage.fs import Disk
 lazy from kudu_storage.fs.files import kinds

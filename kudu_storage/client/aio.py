@@ -15,8 +15,8 @@ from collections.abc import Awaitable, Callable, Generator, Iterable, Mapping, S
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Self, cast
 
-from kudu_storage._native.base.uninterrupted import finalizer
-from kudu_storage._native.columns.block import ColumnBlock
+from kudu_storage._native.base import finalizer
+from kudu_storage._native.rows import ColumnBlock
 from kudu_storage.background.tasks import start_task
 from kudu_storage.client.alterer import TableChanges
 from kudu_storage.client.arrow_writes import write_stream

@@ -13,8 +13,7 @@ from collections.abc import Callable, Coroutine
 from concurrent.futures import Future
 from typing import Any, Final, Protocol
 
-from kudu_storage._native.rows.arrow_rows import ArrowRows
-from kudu_storage._native.rows.request import RowBatch
+from kudu_storage._native.rows import ArrowRows, RowBatch
 from kudu_storage.background.blocking import in_thread
 from kudu_storage.background.tasks import start_task
 from kudu_storage.client.cluster.cluster import Cluster

@@ -4,7 +4,7 @@ from collections.abc import Awaitable, Callable, Coroutine
 from concurrent.futures import Future
 from typing import Any
 
-from kudu_storage._native.base.uninterrupted import uninterrupted
+from kudu_storage._native.base import uninterrupted
 from kudu_storage.client.base_client import BaseClient
 from kudu_storage.client.cluster.cluster import Cluster
 from kudu_storage.client.cluster.deadlines import Deadline

@@ -2,7 +2,7 @@
 import asyncio
 from typing import Self
 
-from kudu_storage._native.base.uninterrupted import finalizer
+from kudu_storage._native.base import finalizer
 from kudu_storage.background.tasks import start_task
 from kudu_storage.changes.events import Event
 from kudu_storage.changes.iterator import ChangeStream, positive_seconds

@@ -11,7 +11,7 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NoReturn, Self
 
-from kudu_storage._native.columns.block import ColumnBlock
+from kudu_storage._native.rows import ColumnBlock
 from kudu_storage.client.alterer import TableChanges
 from kudu_storage.client.arrow_writes import write_frame
 from kudu_storage.client.blocking_client import BlockingClient, BlockingOpenTable

@@ -6,8 +6,7 @@ from dataclasses import replace
 from functools import cached_property, partial
 from typing import Any, Self
 
-from kudu_storage._native.columns.block import ColumnBlock
-from kudu_storage._native.rows.request import RowBatch
+from kudu_storage._native.rows import ColumnBlock, RowBatch
 from kudu_storage.client.base_client import BaseClient
 from kudu_storage.client.cluster.consistency import Consistency, ReadLevel, read_level
 from kudu_storage.client.cluster.deadlines import Deadline

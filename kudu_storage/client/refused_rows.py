@@ -1,8 +1,8 @@
 """Per-row errors of a write response, with the keys of the rejected rows. Pure."""
 from collections.abc import Sequence
 
-from kudu_storage._native.applying.commit_writer import FailedRow
-from kudu_storage._native.rows.request import RowBatch
+from kudu_storage._native.rows import RowBatch
+from kudu_storage._native.tablet import FailedRow
 from kudu_storage.client.cluster.tables import TableInfo
 from kudu_storage.client.cluster.write_conditions import BatchConditions
 from kudu_storage.client.cluster.writer import NOT_APPLIED, Refused, Written

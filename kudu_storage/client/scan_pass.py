@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from operator import length_hint
 from typing import Any, Final
 
-from kudu_storage._native.columns.block import ColumnBlock
+from kudu_storage._native.rows import ColumnBlock
 from kudu_storage.client.blocking_client import BlockingClient
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.table_scan import TableScan

@@ -4,7 +4,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import Any, Final
 
-from kudu_storage._native.columns.block import ColumnBlock
+from kudu_storage._native.rows import ColumnBlock
 from kudu_storage.client.blocking_client import BlockingClient, BlockingOpenTable
 from kudu_storage.client.cluster.consistency import ReadLevel
 from kudu_storage.client.cluster.deadlines import Deadline

@@ -17,7 +17,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final, NoReturn, Self
 
-from kudu_storage._native.columns.block import ColumnBlock
+from kudu_storage._native.rows import ArrowStream, ColumnBlock
 from kudu_storage.client.blocking_client import BlockingOpenTable
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.cluster import Cluster
@@ -53,7 +53,6 @@ from kudu_storage.table.methods import ScanReads
 from kudu_storage.table.predicates import Predicates, predicates_in
 from kudu_storage.table.result import DtypeBackend, ScanResult, pandas_frame
 from kudu_storage.table.scan_position import ScanPosition, not_ordered
-lazy from kudu_storage._native.columns.arrow import ArrowStream
 lazy from kudu_storage.table.protocols import ScannerProtocol
 
 # Listed in the order of kudu-python's numbers.

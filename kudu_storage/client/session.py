@@ -30,7 +30,7 @@ from concurrent.futures import Future
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, Self
 
-from kudu_storage._native.base.uninterrupted import finalizer, not_reentered, uninterrupted
+from kudu_storage._native.base import finalizer, not_reentered, uninterrupted
 from kudu_storage.background.blocking import wrap_future
 from kudu_storage.client.batcher import Batch, Gathering
 from kudu_storage.client.blocking_client import BlockingClient

@@ -23,7 +23,7 @@ from concurrent.futures import Future
 from contextlib import suppress
 from typing import Any, Final
 
-from kudu_storage._native.base.uninterrupted import interruptible, uninterrupted
+from kudu_storage._native.base import interruptible, uninterrupted
 from kudu_storage.background.tasks import start_task
 from kudu_storage.client.cluster.direct_calls import DIRECT_S, DirectCall
 from kudu_storage.errors import CalledWithin, RpcError

@@ -14,7 +14,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Self
 
-from kudu_storage._native.cfile.block_cache import BlockCache
+from kudu_storage._native.stores import BlockCache
 from kudu_storage.common.arguments import path
 from kudu_storage.common.hybrid_time import hybrid_time_of
 from kudu_storage.common.limits import BLOCK_CACHE_BYTES

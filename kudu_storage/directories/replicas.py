@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from kudu_storage._native.cfile.block_cache import BlockCache
+from kudu_storage._native.stores import BlockCache
 from kudu_storage.common.majority import is_majority
 from kudu_storage.common.opid import OpId
 from kudu_storage.common.shortages import is_shortage

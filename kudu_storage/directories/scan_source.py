@@ -16,8 +16,7 @@ from functools import partial
 from typing import Final
 from weakref import WeakKeyDictionary
 
-from kudu_storage._native.columns.block import ColumnBlock
-from kudu_storage._native.rows.mvcc import Snapshot
+from kudu_storage._native.rows import ColumnBlock, Snapshot
 from kudu_storage.common import hybrid_time
 from kudu_storage.directories.replicas import OR_ALLOW_MISSING, ReplaySettings, ReplicaOnDisk, open_best, replica_stamp
 from kudu_storage.directories.tables import Part, TableLayout

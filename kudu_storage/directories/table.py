@@ -2,7 +2,7 @@
 from collections.abc import Callable
 from typing import NoReturn
 
-from kudu_storage._native.columns.arrow import ArrowStream
+from kudu_storage._native.rows import ArrowStream
 from kudu_storage.errors import WrongType
 from kudu_storage.query.scannable import Scannable
 from kudu_storage.query.source import ReadPoint, Source

@@ -4,7 +4,7 @@ import os
 from collections.abc import Iterator, Sequence
 from typing import Any, Final, cast
 
-from kudu_storage._native.columns.block import ColumnBlock
+from kudu_storage._native.rows import ColumnBlock
 from kudu_storage.embedded.backends.options import TabletSettings
 from kudu_storage.query.source import ReadPoint, Source, Target
 from kudu_storage.table.predicates import Predicate

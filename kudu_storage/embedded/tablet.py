@@ -11,9 +11,8 @@ from functools import partial
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Never, Self
 
-from kudu_storage._native.base.disk import Disk
-from kudu_storage._native.base.uninterrupted import finalizer
-from kudu_storage._native.rows.request import RowBatch, plain_cells
+from kudu_storage._native.base import Disk, finalizer
+from kudu_storage._native.rows import RowBatch, plain_cells
 from kudu_storage.background.deferred_logging import get_logger
 from kudu_storage.background.openings import wait_for_cancelled_openings
 from kudu_storage.common.arguments import bounded, seconds, text

@@ -6,8 +6,7 @@ import weakref
 from collections.abc import Mapping, Sequence
 from typing import Any, Final, NoReturn
 
-from kudu_storage._native.base.guarded_block import GuardedBlock
-from kudu_storage._native.base.step_lock import StepLock
+from kudu_storage._native.base import GuardedBlock, StepLock
 from kudu_storage.background.threads import start_thread
 from kudu_storage.embedded.backends.base import Staging, WritableTabletBackend
 from kudu_storage.errors import CalledWithin, InvalidArgument, TabletClosed, TransactionAborted, WrongType

@@ -2,6 +2,6 @@
 
 `Disk` is what logs, tablets and replicas write through. It is loaded when first used.
 """
-lazy from kudu_storage._native.base.disk import Disk
+lazy from kudu_storage._native.base import Disk
 
 __all__ = ["Disk"]

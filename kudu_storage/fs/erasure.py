@@ -9,7 +9,7 @@ import re
 from collections.abc import Iterator
 from pathlib import Path
 
-from kudu_storage._native.base.disk import Disk
+from kudu_storage._native.base import Disk
 from kudu_storage.common.shell import command
 from kudu_storage.errors import CorruptionError, InvalidArgument, MissingKey
 from kudu_storage.fs.blocks.directories import DATA, INSTANCE_FILE, lock_instance

@@ -16,7 +16,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from uuid import uuid4
 
-from kudu_storage._native.base.disk import Disk
+from kudu_storage._native.base import Disk
 from kudu_storage.errors import DiskError, InvalidArgument, KuduStorageError, Unsupported
 from kudu_storage.fs.block_references import live_references
 from kudu_storage.fs.blocks.directories import (

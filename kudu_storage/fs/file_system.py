@@ -16,8 +16,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from uuid import uuid4
 
-from kudu_storage._native.base.disk import Disk
-from kudu_storage._native.base.lock_file import LockFile
+from kudu_storage._native.base import Disk, LockFile
 from kudu_storage.errors import BadFormat, DiskError, InvalidArgument, KuduStorageError, NotFound
 from kudu_storage.fs.blocks import BlockManager, open_block_manager
 from kudu_storage.fs.blocks.directories import (

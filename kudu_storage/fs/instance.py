@@ -2,7 +2,7 @@
 import os
 from typing import Final
 
-from kudu_storage._native.base.disk import Disk
+from kudu_storage._native.base import Disk
 from kudu_storage.common.structs import struct
 from kudu_storage.fs.files.key_providers import WrappedKey
 from kudu_storage.fs.files.pb_container import as_text, container_bytes, read_single, write_single

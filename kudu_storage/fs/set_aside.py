@@ -13,7 +13,7 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Final
 
-from kudu_storage._native.base.disk import Disk
+from kudu_storage._native.base import Disk
 from kudu_storage.common.limits import MIB
 from kudu_storage.fs.files.layout import INSTANCE, LOG_INSTANCE, TEMPORARY_INFIX, WALS, tablet_id_by_path
 from kudu_storage.fs.files.presence import exists, is_dir, is_file, status_of

@@ -3,7 +3,7 @@ import os
 from dataclasses import field
 from typing import Final
 
-from kudu_storage._native.base.disk import Disk
+from kudu_storage._native.base import Disk
 from kudu_storage.common.structs import struct
 from kudu_storage.errors import BadFormat, CorruptionError, Unsupported
 from kudu_storage.fs.files.pb_container import as_text, read_single, write_single

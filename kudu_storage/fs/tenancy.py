@@ -20,9 +20,7 @@ import os
 from collections.abc import Sequence
 from typing import Final
 
-from kudu_storage._native.base.disk import Disk
-from kudu_storage._native.base.step_lock import StepEvent, StepLock
-from kudu_storage._native.base.uninterrupted import interruptible, uninterrupted
+from kudu_storage._native.base import Disk, StepEvent, StepLock, interruptible, uninterrupted
 from kudu_storage.background.deferred_logging import get_logger
 from kudu_storage.errors import DirectoryLocked, KuduStorageError
 from kudu_storage.fs.blocks import BlockManager, open_block_manager

@@ -18,8 +18,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from kudu_storage._native.base.cipher import ServerKey
-from kudu_storage._native.base.disk import Disk
+from kudu_storage._native.base import Disk, ServerKey
 from kudu_storage.errors import Contradiction, InternalError, InvalidArgument, MissingKey, NotFound
 from kudu_storage.fs.blocks.directories import open_directories
 from kudu_storage.fs.file_system import all_roots, server_instance

@@ -11,7 +11,7 @@ import pyarrow
 import pyarrow.dataset
 import pyarrow.fs
 
-from kudu_storage._native.columns.arrow import ArrowStream
+from kudu_storage._native.rows import ArrowStream
 from kudu_storage.errors import Unsupported
 from kudu_storage.query.arrow_expressions import read_expression
 from kudu_storage.query.conditions import push_down

@@ -3,7 +3,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import Any, cast
 
-from kudu_storage._native.columns.block import ColumnBlock, restored
+from kudu_storage._native.rows import ColumnBlock, restored
 from kudu_storage.query.source import ReadPoint, Source
 from kudu_storage.schema.schema import Schema
 from kudu_storage.schema.types import BY_NAME

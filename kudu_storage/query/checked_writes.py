@@ -14,8 +14,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from typing import Any, Final, NamedTuple
 
-from kudu_storage._native.columns.arrow import ArrowStream
-from kudu_storage._native.columns.block import ColumnBlock
+from kudu_storage._native.rows import ArrowStream, ColumnBlock
 from kudu_storage.errors import RowErrors
 from kudu_storage.process.extras import import_pyarrow
 from kudu_storage.query.dml.row_queries import RowQuery

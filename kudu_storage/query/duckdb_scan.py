@@ -10,8 +10,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import Any, Final, cast
 
-from kudu_storage._native.columns.arrow import ArrowStream
-from kudu_storage._native.columns.block import ColumnBlock, restored
+from kudu_storage._native.rows import ArrowStream, ColumnBlock, restored
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.query.conditions import And, Condition, Micros, Not, Or, PushedDown, Test, TestKind, push_down
 from kudu_storage.query.estimates import FILTERED_SHARE

@@ -8,9 +8,7 @@
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, cast
 
-from kudu_storage._native.columns.block import ColumnBlock
-from kudu_storage._native.columns.filter import BlockFilter
-from kudu_storage._native.columns.picked_rows import rows_except
+from kudu_storage._native.rows import BlockFilter, ColumnBlock, rows_except
 from kudu_storage.query.source import Moment, ReadPoint, Source
 from kudu_storage.table.predicates import Predicate
 

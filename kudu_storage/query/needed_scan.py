@@ -2,10 +2,7 @@
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from kudu_storage._native.columns.best_rows import BestRows
-from kudu_storage._native.columns.block import ColumnBlock
-from kudu_storage._native.columns.filter import BlockFilter
-from kudu_storage._native.columns.picked_rows import repeated_row
+from kudu_storage._native.rows import BestRows, BlockFilter, ColumnBlock, repeated_row
 from kudu_storage.common.limits import MIB
 from kudu_storage.query.source import NeededRows, ReadPoint, Source
 from kudu_storage.table.predicates import Predicate

@@ -25,7 +25,7 @@ lazy import polars
 lazy from polars.exceptions import PolarsError
 lazy from polars.io.plugins import register_io_source
 
-from kudu_storage._native.columns.block import ColumnBlock
+from kudu_storage._native.rows import ColumnBlock
 from kudu_storage.errors import MissingExtra
 from kudu_storage.query.conditions import (
     IN_LIST_VALUES_MAX,

@@ -12,7 +12,7 @@ from dataclasses import asdict, dataclass
 from typing import Any, Final, Self, cast
 from weakref import WeakKeyDictionary
 
-from kudu_storage._native.base.uninterrupted import finalizer
+from kudu_storage._native.base import finalizer
 from kudu_storage.errors import InvalidArgument, KuduStorageError, WrongType
 from kudu_storage.process.extras import import_duckdb, import_pyarrow
 from kudu_storage.process.temporary_files import private_path

@@ -10,7 +10,7 @@ from weakref import WeakKeyDictionary
 
 from kudu_storage.process.extras import import_pyarrow
 from kudu_storage.query.duckdb_protocol import PROTOCOL_FIELDS, PROTOCOL_METHODS, joined_class, scan_base
-lazy from kudu_storage._native.columns.arrow import ArrowStream
+lazy from kudu_storage._native.rows import ArrowStream
 lazy from kudu_storage.query.arrow_dataset import SourceDataset
 lazy from kudu_storage.query.binary_strings import BinaryStrings
 lazy from kudu_storage.query.duckdb_scan import DuckDbScan

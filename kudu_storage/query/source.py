@@ -10,8 +10,8 @@ from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple, Protocol
 
-from kudu_storage._native.base.step_lock import StepLock
-from kudu_storage._native.columns.block import ColumnBlock
+from kudu_storage._native.base import StepLock
+from kudu_storage._native.rows import ColumnBlock
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.outcomes import WriteReport

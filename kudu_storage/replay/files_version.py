@@ -4,7 +4,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from kudu_storage._native.base.uninterrupted import interruptible
+from kudu_storage._native.base import interruptible
 from kudu_storage.common.backoff import backoff_s
 from kudu_storage.common.structs import struct
 from kudu_storage.errors import DiskError, NotFound, ViewOutdated

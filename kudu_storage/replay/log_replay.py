@@ -25,7 +25,7 @@ from kudu_storage.replay.report import ReplayReport
 from kudu_storage.replay.rowsets_on_disk import UNREADABLE, open_rowsets, store_problem
 from kudu_storage.replay.shown_rows import shown_rows
 from kudu_storage.wal.report import Problem
-lazy from kudu_storage._native.cfile.block_cache import BlockCache
+lazy from kudu_storage._native.stores import BlockCache
 lazy from kudu_storage.replay.spill import ScratchSpace
 lazy from kudu_storage.tablet.stores.disk_rowset import DiskRowSet
 lazy from kudu_storage.wal.archive.history.continuation import Archive, Continuation

@@ -9,9 +9,9 @@ COMMIT_WAIT write is ahead of the writes that follow it, and its log segment may
 """
 from collections.abc import Sequence
 
+from kudu_storage._native.tablet import Replayer
 from kudu_storage.common.hybrid_time import AHEAD_US_MAX, from_micros
 from kudu_storage.fs.superblock import Superblock
-from kudu_storage.replay.log._replayer import Replayer
 from kudu_storage.replay.rowsets_on_disk import newest_flushed
 lazy from kudu_storage.tablet.stores.disk_rowset import DiskRowSet
 

@@ -15,7 +15,7 @@ from pathlib import Path
 
 from google.protobuf.message import DecodeError
 
-from kudu_storage._native.base.disk import Disk
+from kudu_storage._native.base import Disk
 from kudu_storage.common.disk_errors import disk_errors
 from kudu_storage.common.hybrid_time import time_text
 from kudu_storage.common.shortages import is_shortage

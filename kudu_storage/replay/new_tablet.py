@@ -14,10 +14,10 @@ from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from typing import Final
 
-from kudu_storage._native.base.disk import Disk
-from kudu_storage._native.columns.block import ColumnBlock
-from kudu_storage._native.deltas.change_list import DeltaCells
-from kudu_storage._native.rewrites.rowset_merge import as_inserted
+from kudu_storage._native.base import Disk
+from kudu_storage._native.rows import ColumnBlock
+from kudu_storage._native.stores import DeltaCells
+from kudu_storage._native.tablet import as_inserted
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import CorruptionError, InvalidArgument, NotFound, Unsupported
 from kudu_storage.fs.blocks import BlockManager

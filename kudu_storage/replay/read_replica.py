@@ -10,16 +10,15 @@ result.
 from collections.abc import Sequence
 from functools import partial
 
-from kudu_storage._native.applying.targets import LiveRows, RowStores
-from kudu_storage._native.memrowset.memrowset import MemRowSet
-from kudu_storage._native.wal.segment import BatchChunk
+from kudu_storage._native.stores import MemRowSet
+from kudu_storage._native.tablet import LiveRows, Replayer, RowStores
+from kudu_storage._native.wal import BatchChunk
 from kudu_storage.common.hybrid_time import AHEAD_US_MAX, from_micros
 from kudu_storage.common.limits import PENDING_BYTES_MAX
 from kudu_storage.common.opid import OpId
 from kudu_storage.common.structs import struct
 from kudu_storage.fs.superblock import Superblock
 from kudu_storage.protos import enum_name
-from kudu_storage.replay.log._replayer import Replayer
 from kudu_storage.replay.log.driver import ReplayDriver
 from kudu_storage.replay.log.found import FoundLog
 from kudu_storage.replay.log.log_reader import Observe, Progress, SegmentOps, read_log

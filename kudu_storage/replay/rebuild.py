@@ -24,8 +24,8 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
-from kudu_storage._native.base.disk import Disk
-from kudu_storage._native.rows.mvcc import Snapshot
+from kudu_storage._native.base import Disk
+from kudu_storage._native.rows import Snapshot
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import (
     Contradiction,

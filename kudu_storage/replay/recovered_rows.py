@@ -6,8 +6,8 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import field, replace
 from typing import Final, NamedTuple
 
-from kudu_storage._native.memrowset.memrowset import MemRowSet
-from kudu_storage._native.rows.layout import RowLayout
+from kudu_storage._native.rows import RowLayout
+from kudu_storage._native.stores import BlockCache, MemRowSet
 from kudu_storage.common.opid import OpId
 from kudu_storage.common.structs import struct
 from kudu_storage.errors import InternalError, MissingOperations, Unsupported
@@ -28,7 +28,6 @@ from kudu_storage.replay.superblock_age import require_current_superblock
 from kudu_storage.schema.schema import Schema
 from kudu_storage.tablet.stores.disk_rowset import DiskRowSet
 from kudu_storage.wal.log_warnings import warn
-lazy from kudu_storage._native.cfile.block_cache import BlockCache
 lazy from kudu_storage.protos import pb
 lazy from kudu_storage.replay.log_replay import Replay
 lazy from kudu_storage.replay.spill import Spill

@@ -10,19 +10,13 @@ from copy import copy
 from functools import partial
 from itertools import pairwise
 
-from kudu_storage._native.columns.row_checksum import checksum
-from kudu_storage._native.memrowset.row_scan import RowScan
-from kudu_storage._native.rows.layout import RowLayout
-from kudu_storage._native.rows.mvcc import Snapshot
+from kudu_storage._native.rows import ArrowStream, BlockMerge, ColumnBlock, RowLayout, Snapshot, checksum
+from kudu_storage._native.stores import MemRowSet, RowScan
 from kudu_storage.errors import InvalidArgument, ViewOutdated
 from kudu_storage.replay.files_version import FilesVersion
 from kudu_storage.replay.rowsets_on_disk import UNREADABLE
 from kudu_storage.schema.schema import Schema
 from kudu_storage.tablet.stores.history import KeptHistory
-lazy from kudu_storage._native.columns.arrow import ArrowStream
-lazy from kudu_storage._native.columns.block import ColumnBlock
-lazy from kudu_storage._native.columns.merge import BlockMerge
-lazy from kudu_storage._native.memrowset.memrowset import MemRowSet
 lazy from kudu_storage.fs.blocks import BlockManager
 lazy from kudu_storage.tablet.scans.tablet_scan import scan_stores, with_key_columns
 lazy from kudu_storage.tablet.stores.disk_rowset import DiskRowSet

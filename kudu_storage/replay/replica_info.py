@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from kudu_storage._native.wal.store_anchors import InFlight, StoreAnchors, StoreUse
+from kudu_storage._native.wal import InFlight, StoreAnchors, StoreUse
 from kudu_storage.common.hybrid_time import to_micros
 from kudu_storage.errors import BadFormat, KuduStorageError, NotFound
 from kudu_storage.fs.block_references import COLUMN, REDO, UNDO, rowset_blocks

@@ -9,9 +9,7 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from kudu_storage._native.columns.block import ColumnBlock
-from kudu_storage._native.columns.equal_rows import equal_rows
-from kudu_storage._native.columns.row_checksum import checksum
+from kudu_storage._native.rows import ColumnBlock, checksum, equal_rows
 from kudu_storage.schema.keys import encode_key_cell
 from kudu_storage.schema.schema import ColumnSchema
 

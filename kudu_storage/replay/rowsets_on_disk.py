@@ -2,8 +2,8 @@
 from collections.abc import Iterable, Sequence
 from typing import Final
 
-from kudu_storage._native.cfile.block_cache import BlockCache
-from kudu_storage._native.wal.named_stores import NamedStores
+from kudu_storage._native.stores import BlockCache
+from kudu_storage._native.wal import NamedStores
 from kudu_storage.common.hybrid_time import to_micros
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import CorruptionError, DiskError, KuduStorageError, NoSuchBlock

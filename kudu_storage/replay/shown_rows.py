@@ -6,7 +6,7 @@
 import time
 from collections.abc import Sequence
 
-from kudu_storage._native.rows.layout import RowLayout
+from kudu_storage._native.rows import RowLayout
 from kudu_storage.common.hybrid_time import to_micros
 from kudu_storage.fs.blocks import BlockManager
 from kudu_storage.fs.files.layout import TabletFiles

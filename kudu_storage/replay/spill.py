@@ -16,13 +16,10 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
-from kudu_storage._native.applying.targets import RowStore, RowStores
-from kudu_storage._native.base.disk import Disk
-from kudu_storage._native.cfile.block_cache import BlockCache
-from kudu_storage._native.deltas.memstore import DeltaMemStore
-from kudu_storage._native.memrowset.memrowset import MemRowSet
-from kudu_storage._native.rows.layout import RowLayout
-from kudu_storage._native.rows.mvcc import Snapshot
+from kudu_storage._native.base import Disk
+from kudu_storage._native.rows import RowLayout, Snapshot
+from kudu_storage._native.stores import BlockCache, DeltaMemStore, MemRowSet
+from kudu_storage._native.tablet import Replayer, RowStore, RowStores
 from kudu_storage.common.limits import MIB
 from kudu_storage.fs.block_references import rowset_blocks
 from kudu_storage.fs.blocks import BlockManager, open_block_manager
@@ -32,7 +29,6 @@ from kudu_storage.fs.files.key_providers import WrappedKey
 from kudu_storage.fs.files.scratch import scratch_directory
 from kudu_storage.fs.roots import server_roots
 from kudu_storage.protos import pb
-from kudu_storage.replay.log._replayer import Replayer
 from kudu_storage.tablet.maintenance.compaction import (
     MergeInput,
     RowSetCompaction,

@@ -16,7 +16,7 @@ That happens when data files are restored and later segments are kept, and when 
 """
 import time
 
-from kudu_storage._native.wal.named_stores import NamedStores
+from kudu_storage._native.wal import NamedStores
 from kudu_storage.common.hybrid_time import time_text
 from kudu_storage.errors import OutdatedSuperblock
 from kudu_storage.fs.superblock import Superblock

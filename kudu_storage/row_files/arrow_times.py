@@ -9,7 +9,7 @@ from typing import Any, Final
 import pyarrow
 from pyarrow import compute
 
-from kudu_storage._native.row_files.cells import CYCLE_END_S, CYCLE_S
+from kudu_storage._native.row_files import CYCLE_END_S, CYCLE_S
 from kudu_storage.errors import RowFileError
 from kudu_storage.row_files.causes import CAUSE_WORDS, asks_for_zone
 from kudu_storage.row_files.zones import local_time

@@ -4,7 +4,7 @@ import re
 from collections.abc import Mapping
 from typing import Any, Final
 
-from kudu_storage._native.row_files.csv_rows import ROW_BYTES_MAX
+from kudu_storage._native.row_files import ROW_BYTES_MAX
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import Choice, RowFileError
 from kudu_storage.row_files.spellings import Spelling, epochs_of

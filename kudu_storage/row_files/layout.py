@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from kudu_storage._native.row_files.csv_rows import first_rows
+from kudu_storage._native.row_files import first_rows
 from kudu_storage.errors import Choice, RowFileError
 from kudu_storage.row_files.names import LEFT_OUT, ColumnNames, in_order, names_of, plain_name
 from kudu_storage.row_files.options import SEPARATORS, ReadOptions

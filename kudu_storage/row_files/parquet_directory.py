@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from decimal import Decimal
 from typing import Any, Final
 
-from kudu_storage._native.columns.arrow import ArrowStream
+from kudu_storage._native.rows import ArrowStream
 from kudu_storage.errors import DiskError, RowFileError
 from kudu_storage.process.extras import import_pyarrow
 from kudu_storage.row_files.kinds import FileKind

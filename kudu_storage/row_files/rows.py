@@ -6,8 +6,7 @@ from pathlib import PurePath
 from types import TracebackType
 from typing import Final, NamedTuple, cast
 
-from kudu_storage._native.columns.arrow import ArrowStream
-from kudu_storage._native.columns.block import ColumnBlock
+from kudu_storage._native.rows import ArrowStream, ColumnBlock
 from kudu_storage.common.arguments import path as checked_path
 from kudu_storage.errors import Choice, InvalidArgument, KuduStorageError, RowFileError, Unsupported, WrongType
 from kudu_storage.row_files.arrow_rows import ArrowRowsFile

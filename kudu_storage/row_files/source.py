@@ -11,7 +11,7 @@ import zlib
 from collections.abc import Callable, Iterator
 from typing import Any, Final, Protocol
 
-from kudu_storage._native.base.uninterrupted import finalizer
+from kudu_storage._native.base import finalizer
 from kudu_storage.common.arguments import path as checked_path
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import DiskError, InvalidArgument, NotFound, RowFileError

@@ -10,8 +10,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final
 
-from kudu_storage._native.row_files.moments import moment
-from kudu_storage._native.row_files.text_rows import SIGNS
+from kudu_storage._native.row_files import SIGNS, moment
 from kudu_storage.errors import Choice, RowFileError
 from kudu_storage.row_files.options import ReadOptions
 from kudu_storage.schema.schema import ColumnSchema

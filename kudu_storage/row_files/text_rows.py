@@ -7,10 +7,8 @@ import json
 from collections.abc import Callable, Iterator
 from typing import Final
 
-from kudu_storage._native.columns.block import ColumnBlock
-from kudu_storage._native.row_files.csv_rows import CsvRows
-from kudu_storage._native.row_files.json_rows import JsonRows
-from kudu_storage._native.row_files.text_rows import TextRows
+from kudu_storage._native.row_files import CsvRows, JsonRows, TextRows
+from kudu_storage._native.rows import ColumnBlock
 from kudu_storage.errors import RowFileError
 from kudu_storage.row_files.causes import row_error, value_error
 from kudu_storage.row_files.layout import Layout

@@ -10,7 +10,7 @@ from functools import cache
 from itertools import chain, pairwise
 from typing import Final, Literal, NamedTuple
 
-from kudu_storage._native.row_files.cells import CYCLE_END_S, CYCLE_S
+from kudu_storage._native.row_files import CYCLE_END_S, CYCLE_S
 from kudu_storage.row_files.options import zone_named
 from kudu_storage.schema.plain_values import is_local_time_utc
 

@@ -8,7 +8,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
-from kudu_storage.rpc.core.inbound_call import CallCounts, MethodLog, Request, Requests
+from kudu_storage.rpc.core._native import CallCounts, MethodLog, Request, Requests
 
 SLOW_CALLS_MAX: Final = 100
 SAMPLE_EVERY_S: Final = 1.0

@@ -32,10 +32,10 @@ from kudu_storage.errors import (
     RpcBackpressure,
     RpcError,
 )
-from kudu_storage.rpc.core.codes import is_fatal, remote_error
+from kudu_storage.rpc.core._native import Call, Calling, Outgoing
+from kudu_storage.rpc.core.codes import is_fatal
 from kudu_storage.rpc.core.framing import CALL_ID_MAX, Frame, Method, Payload, parse_response
-from kudu_storage.rpc.core.outbound_call import Call, Calling
-from kudu_storage.rpc.core.stream import Outgoing
+from kudu_storage.rpc.core.remote_errors import remote_error
 from kudu_storage.rpc.core.values import ClientState as State
 from kudu_storage.rpc.core.values import Reply
 from kudu_storage.rpc.dialer import Dialer

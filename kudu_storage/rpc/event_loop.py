@@ -12,8 +12,8 @@ from asyncio import events
 from collections.abc import Callable
 from typing import Any
 
-from kudu_storage._native.base.uninterrupted import threads_are_greenlets
-from kudu_storage.rpc.core.loop_base import LoopBase
+from kudu_storage._native.base import threads_are_greenlets
+from kudu_storage.rpc.core._native import LoopBase
 
 # asyncio has no public way to reach a loop's pair of wake-up sockets.
 _ASYNCIO: Any = asyncio.SelectorEventLoop

@@ -22,7 +22,7 @@ from typing import Any, Final, Protocol
 
 from kudu_storage.common.limits import KIB
 from kudu_storage.process.parent_sockets import keep_from_children
-from kudu_storage.rpc.core.stream import Outgoing, Stream
+from kudu_storage.rpc.core._native import Outgoing, Stream
 
 LINGER_S: Final = 1.0
 _DISCARD_BYTES: Final = 64 * KIB

@@ -37,10 +37,10 @@ from kudu_storage.errors import (
     RpcError,
 )
 from kudu_storage.process.parent_sockets import keep_from_children
-from kudu_storage.rpc.core.codes import RpcCode, extensions_for
+from kudu_storage.rpc.core._native import Outgoing, Serving
+from kudu_storage.rpc.core.codes import RpcCode
 from kudu_storage.rpc.core.framing import Buffer, encode_error, parse_request
-from kudu_storage.rpc.core.inbound_call import Serving
-from kudu_storage.rpc.core.stream import Outgoing
+from kudu_storage.rpc.core.remote_errors import extensions_for
 from kudu_storage.rpc.core.values import ServerState as State
 from kudu_storage.rpc.large_frames import LargeFrames
 from kudu_storage.rpc.link import Link, SocketLink, address_text, os_text

@@ -27,9 +27,9 @@ from google.protobuf.message import DecodeError, Message
 
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.protos import missing_fields
+from kudu_storage.rpc.core._native import Request, Requests, serve_alone, serve_only
 from kudu_storage.rpc.core.codes import RpcCode
 from kudu_storage.rpc.core.framing import Buffer, Payload
-from kudu_storage.rpc.core.inbound_call import Request, Requests, serve_alone, serve_only
 from kudu_storage.rpc.core.values import LATER, CallRefused, Later, Response
 from kudu_storage.rpc.negotiation import Identity
 

@@ -12,10 +12,10 @@ import threading
 from collections import deque
 from typing import Final
 
-from kudu_storage._native.base.follow_ups import follow_up
+from kudu_storage._native.base import follow_up
 from kudu_storage.common.limits import KIB
+from kudu_storage.rpc.core._native import Outgoing
 from kudu_storage.rpc.core.framing import Buffer
-from kudu_storage.rpc.core.stream import Outgoing
 from kudu_storage.rpc.link import Link, LinkOwner, NoOwner
 from kudu_storage.rpc.negotiation.tls import TlsSession
 

@@ -13,8 +13,7 @@ from collections.abc import (
 )
 from typing import Any, Final, Protocol, Self
 
-from kudu_storage._native.columns.block import ColumnBlock
-from kudu_storage._native.rows.containers import copied_containers
+from kudu_storage._native.rows import ColumnBlock, copied_containers
 from kudu_storage.background.blocking import in_thread
 from kudu_storage.background.tasks import coroutine_function, start_task
 from kudu_storage.common.arguments import seconds

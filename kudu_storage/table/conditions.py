@@ -5,9 +5,8 @@ from array import array
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
-from kudu_storage._native.applying.decisions import cell_value, is_number
-from kudu_storage._native.rows.request import RowBatch
-from kudu_storage._native.rows.router import Router
+from kudu_storage._native.rows import Router, RowBatch
+from kudu_storage._native.tablet import cell_value, is_number
 from kudu_storage.common.arguments import items
 from kudu_storage.errors import InvalidArgument, WrongType
 from kudu_storage.protos import pb

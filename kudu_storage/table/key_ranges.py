@@ -6,9 +6,7 @@
 from collections.abc import Hashable, Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 
-from kudu_storage._native.columns.block import ColumnBlock
-from kudu_storage._native.rows.key_encoder import KeyEncoder
-from kudu_storage._native.rows.layout import RowLayout
+from kudu_storage._native.rows import ColumnBlock, KeyEncoder, RowLayout
 from kudu_storage.common.arguments import bounded
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.schema.keys import KEY_SEPARATOR, decode_key, encode_key_cell, prefix_end

@@ -1,8 +1,7 @@
 """An ordered scan reads the key columns for its merge and its position, even if its projection lacks them. Pure."""
 from collections.abc import Sequence
 
-from kudu_storage._native.columns.block import ColumnBlock
-from kudu_storage._native.columns.filter import BlockFilter
+from kudu_storage._native.rows import BlockFilter, ColumnBlock
 from kudu_storage.schema.keys import encode_key
 from kudu_storage.schema.schema import Schema
 

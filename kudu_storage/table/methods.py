@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from types import FunctionType
 from typing import Any, Final, Literal, Protocol, Self
 
-from kudu_storage._native.columns.block import ColumnBlock
+from kudu_storage._native.rows import ColumnBlock
 from kudu_storage.common.arguments import seconds
 from kudu_storage.common.times import Duration
 from kudu_storage.errors import InvalidArgument, RowErrors

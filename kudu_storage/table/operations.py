@@ -6,7 +6,7 @@ from collections.abc import Hashable, Mapping, Sequence
 from functools import lru_cache
 from typing import Any, Final, Literal
 
-from kudu_storage._native.rows.request import UNSET
+from kudu_storage._native.rows import UNSET
 from kudu_storage.common.arguments import bounded
 from kudu_storage.errors import InvalidArgument, WrongType
 from kudu_storage.schema.origins import Changes

@@ -3,7 +3,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from kudu_storage._native.applying.commit_writer import FailedRow
+from kudu_storage._native.tablet import FailedRow
 from kudu_storage.errors import ConditionFailed, RowError, RowExists, RowImmutable, RowInvalid, RowNotFound
 from kudu_storage.schema.cell_text import key_value, written_text
 from kudu_storage.schema.keys import decode_key

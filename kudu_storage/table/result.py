@@ -8,13 +8,12 @@ from typing import TYPE_CHECKING, Any, Final, Literal
 lazy import pandas
 lazy from pyarrow import compute, types
 
-from kudu_storage._native.columns.block import ColumnBlock
+from kudu_storage._native.rows import ArrowStream, ColumnBlock
 from kudu_storage.errors import InvalidArgument, KuduStorageError, MissingExtra
 from kudu_storage.schema.cell_rules import DAYS
 from kudu_storage.schema.origins import Source
 from kudu_storage.schema.plain_values import as_read
 from kudu_storage.schema.schema import Schema
-lazy from kudu_storage._native.columns.arrow import ArrowStream
 lazy from kudu_storage.schema import object_rows
 lazy from kudu_storage.schema.object_reading import unread_columns
 

@@ -16,13 +16,8 @@ import time
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final, Protocol, cast
 
-from kudu_storage._native.applying.decisions import cell_value
-from kudu_storage._native.columns.arrow import ArrowStream
-from kudu_storage._native.columns.block import ColumnBlock
-from kudu_storage._native.columns.filter import BlockFilter
-from kudu_storage._native.columns.picked_rows import extended_rows
-from kudu_storage._native.rows.arrow_rows import ArrowRows
-from kudu_storage._native.rows.request import RowBatch
+from kudu_storage._native.rows import ArrowRows, ArrowStream, BlockFilter, ColumnBlock, RowBatch, extended_rows
+from kudu_storage._native.tablet import cell_value
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import (
     ConditionFailed,

@@ -5,8 +5,7 @@ Kudu's checksum cannot tell that. It is a sum of CRCs, which are linear, so one 
 from collections.abc import Iterable
 from dataclasses import dataclass
 
-from kudu_storage._native.columns.block import ColumnBlock
-from kudu_storage._native.columns.row_hash import row_hash
+from kudu_storage._native.rows import ColumnBlock, row_hash
 
 
 @dataclass(frozen=True, slots=True)

@@ -2,7 +2,7 @@
 from collections.abc import Hashable, Mapping, Sequence, Sized
 from typing import Any, NoReturn, Protocol, Self
 
-from kudu_storage._native.rows.request import UNSET, RowBatch
+from kudu_storage._native.rows import UNSET, RowBatch
 from kudu_storage.common.times import Duration
 from kudu_storage.errors import InvalidArgument, KuduStorageError, WaitTimeout, WrongType
 from kudu_storage.schema.origins import Changes

@@ -3,7 +3,7 @@ import re
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
-from kudu_storage._native.columns.arrow_fields import arrow_fields
+from kudu_storage._native.rows import arrow_fields
 from kudu_storage.errors import InvalidArgument, WrongType
 from kudu_storage.schema.arrow_types import BINARIES, TEXTS, ArrowField, decimal_of, is_time
 from kudu_storage.schema.builder import SchemaBuilder, schema_builder

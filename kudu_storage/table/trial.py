@@ -4,9 +4,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Any, Final
 
-from kudu_storage._native.rows.arrow_rows import ArrowRows
-from kudu_storage._native.rows.request import RowBatch
-from kudu_storage._native.rows.router import Router
+from kudu_storage._native.rows import ArrowRows, Router, RowBatch
 from kudu_storage.common.limits import ENCODED_KEY_BYTES_MAX, MIB
 from kudu_storage.errors import InvalidArgument, RowError, RowInvalid
 from kudu_storage.schema.builder import without_column_ids

@@ -4,8 +4,8 @@ from typing import Final
 
 from google.protobuf.message import DecodeError
 
-from kudu_storage._native.applying.commit_writer import FailedRow
-from kudu_storage._native.encoding.fields import bytes_field, varint_field
+from kudu_storage._native.base import bytes_field, varint_field
+from kudu_storage._native.tablet import FailedRow
 from kudu_storage.common.varint import encode_varint
 from kudu_storage.errors import BadFormat
 from kudu_storage.protos import pb

@@ -23,9 +23,7 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any, Final, NamedTuple
 
-from kudu_storage._native.columns.arrow import ArrowStream
-from kudu_storage._native.rows.arrow_rows import ArrowRows
-from kudu_storage._native.rows.request import RowBatch
+from kudu_storage._native.rows import ArrowRows, ArrowStream, RowBatch
 from kudu_storage.background.tasks import shielded, start_task
 from kudu_storage.common.arguments import seconds
 from kudu_storage.common.limits import MIB, WRITE_ROWS_MAX

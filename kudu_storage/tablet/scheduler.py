@@ -42,8 +42,7 @@ from functools import partial
 from operator import attrgetter
 from typing import Any, Final, get_args
 
-from kudu_storage._native.base.step_lock import StepCondition, StepLock
-from kudu_storage._native.base.uninterrupted import interruptible, uninterrupted
+from kudu_storage._native.base import StepCondition, StepLock, interruptible, uninterrupted
 from kudu_storage.background.deferred_logging import get_logger
 from kudu_storage.background.threads import Thread, current_thread
 from kudu_storage.common.backoff import backoff_s, doubled_s

@@ -24,7 +24,7 @@ from typing import Any, Final, Literal, Protocol, get_args
 
 from sortedcontainers import SortedDict
 
-from kudu_storage._native.base.uninterrupted import uninterrupted
+from kudu_storage._native.base import uninterrupted
 from kudu_storage.common.sizes import whole_number
 from kudu_storage.errors import Collected, InternalError, InvalidArgument, WrongType
 

@@ -2,7 +2,7 @@
 from collections.abc import Callable
 from typing import Any, Protocol
 
-from kudu_storage._native.wal.writer import LogWriter
+from kudu_storage._native.wal import LogWriter
 from kudu_storage.errors import KuduStorageError
 from kudu_storage.wal.retention import ArchiveFacts
 

@@ -11,7 +11,7 @@ import contextlib
 import os
 from typing import Final, NamedTuple
 
-from kudu_storage._native.base.disk import Disk
+from kudu_storage._native.base import Disk
 from kudu_storage.errors import DiskError, KuduStorageError
 from kudu_storage.fs.files.checked_json import decode_checked, encode_checked
 from kudu_storage.fs.files.layout import ARCHIVE_GAP, ARCHIVE_RECORD, segment_name, segment_sequence

@@ -5,7 +5,7 @@ import weakref
 from collections.abc import Awaitable, Callable
 from typing import Any
 
-from kudu_storage._native.wal.writer import Append, LogWriter
+from kudu_storage._native.wal import Append, LogWriter
 from kudu_storage.process.event_loop import running_loop
 lazy from kudu_storage.wal import log_waiters
 lazy from kudu_storage.wal.blocking_waits import WriterHolder

@@ -5,8 +5,8 @@ import time
 from collections.abc import Callable
 from typing import Final, Protocol
 
-from kudu_storage._native.base.step_lock import may_yield
-from kudu_storage._native.wal.writer import Append, LogWriter
+from kudu_storage._native.base import may_yield
+from kudu_storage._native.wal import Append, LogWriter
 from kudu_storage.errors import LogBackpressure, RequestWithdrawn, WaitTimeout
 from kudu_storage.process.event_waiter import EventWaiter
 

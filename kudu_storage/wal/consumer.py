@@ -12,9 +12,8 @@ import time
 from collections.abc import AsyncIterator, Iterator
 from typing import Final, Protocol, Self
 
-from kudu_storage._native.base.lock_file import LockFile
-from kudu_storage._native.wal.entries import Entry
-from kudu_storage._native.wal.writer import seconds_of
+from kudu_storage._native.base import LockFile
+from kudu_storage._native.wal import Entry, seconds_of
 from kudu_storage.background.blocking import withdrawable
 from kudu_storage.common.time_limits import limited
 from kudu_storage.common.times import Duration

@@ -16,8 +16,7 @@ import re
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
-from kudu_storage._native.base.disk import Disk
-from kudu_storage._native.base.uninterrupted import uninterrupted
+from kudu_storage._native.base import Disk, uninterrupted
 from kudu_storage.common.arguments import text
 from kudu_storage.common.disk_errors import disk_errors
 from kudu_storage.errors import DiskError, InvalidArgument, NotFound

@@ -1,7 +1,7 @@
 """Finds an operation in segment files, without a log index. Read-only."""
 from collections.abc import Iterable
 
-from kudu_storage._native.wal.entry import EntryTally
+from kudu_storage._native.wal import EntryTally
 from kudu_storage.protos import pb
 from kudu_storage.wal.reader import open_segment
 

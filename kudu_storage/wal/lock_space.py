@@ -1,7 +1,7 @@
 """Reserves the parts of a log's lock file that sharing writes (shared/layout.py), so that a full log can be shared."""
 from typing import Final
 
-from kudu_storage._native.base.in_place import reserve, write_in_place
+from kudu_storage._native.base import reserve, write_in_place
 
 PARTICIPANTS_MAX: Final = 4096
 PARTICIPANT_BYTES: Final = 128

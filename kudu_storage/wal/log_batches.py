@@ -2,8 +2,8 @@
 from collections.abc import Callable
 from typing import Any, Final
 
-from kudu_storage._native.encoding.fields import bytes_field, varint_field
-from kudu_storage._native.wal.entries import CachedBatch
+from kudu_storage._native.base import bytes_field, varint_field
+from kudu_storage._native.wal import CachedBatch
 from kudu_storage.common.limits import ENTRY_BATCH_BYTES_MAX
 from kudu_storage.protos import pb
 

@@ -5,9 +5,7 @@ import os
 import stat
 from typing import Final
 
-from kudu_storage._native.base.disk import Disk
-from kudu_storage._native.base.inheriting_disk import InheritingDisk
-from kudu_storage._native.base.lock_file import LockFile
+from kudu_storage._native.base import Disk, InheritingDisk, LockFile
 from kudu_storage.common import arguments
 from kudu_storage.errors import DiskError, InvalidArgument, KuduStorageError, LogLocked, NotFound
 from kudu_storage.fs.files.byte_locks import is_locked

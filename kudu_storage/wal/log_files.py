@@ -10,7 +10,7 @@ import errno
 import os
 from collections.abc import Iterator
 
-from kudu_storage._native.base.disk import Disk
+from kudu_storage._native.base import Disk
 from kudu_storage.common.disk_errors import disk_errors
 from kudu_storage.errors import BadChecksum, BadFormat, DiskError, MissingKey, NewerVersion
 from kudu_storage.fs.files import kinds

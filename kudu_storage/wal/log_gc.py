@@ -17,7 +17,7 @@ from collections.abc import Callable, Iterator
 from contextvars import ContextVar
 from dataclasses import dataclass, replace
 
-from kudu_storage._native.base.disk import Disk
+from kudu_storage._native.base import Disk
 from kudu_storage.common.shortages import is_shortage
 from kudu_storage.errors import DiskError
 from kudu_storage.fs.files.presence import status_of

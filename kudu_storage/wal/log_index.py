@@ -16,7 +16,7 @@ import re
 import struct
 from typing import Final
 
-from kudu_storage._native.base.disk import Disk
+from kudu_storage._native.base import Disk
 from kudu_storage.common.shortages import is_shortage
 from kudu_storage.errors import DiskError, InvalidArgument, NotFound
 from kudu_storage.fs.files.encryption import MAGIC

@@ -10,8 +10,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from typing import Any, Final
 
-from kudu_storage._native.base.crc32c import crc32c
-from kudu_storage._native.wal.entry import EntryTally
+from kudu_storage._native.base import crc32c
+from kudu_storage._native.wal import EntryTally
 from kudu_storage.common.limits import MIB
 from kudu_storage.common.opid import MINIMUM_OPID, OpId
 from kudu_storage.common.structs import struct

@@ -5,7 +5,7 @@ its own.
 """
 import os
 
-from kudu_storage._native.base.disk import Disk
+from kudu_storage._native.base import Disk
 from kudu_storage.errors import MissingKey
 from kudu_storage.fs.files.key_providers import KeyProvider, WrappedKey
 from kudu_storage.fs.files.layout import LOG_INSTANCE, WALS

@@ -12,10 +12,7 @@ from collections.abc import Callable
 from contextlib import AbstractContextManager, ExitStack
 from typing import Any, Final
 
-from kudu_storage._native.wal.entries import Entry, EntryIterator
-from kudu_storage._native.wal.extent import Extent
-from kudu_storage._native.wal.lookup import LogLookup, Source
-from kudu_storage._native.wal.writer import LogWriter
+from kudu_storage._native.wal import Entry, EntryIterator, Extent, LogLookup, LogWriter, Source
 from kudu_storage.common.disk_errors import is_loss
 from kudu_storage.common.shortages import is_shortage
 from kudu_storage.errors import (

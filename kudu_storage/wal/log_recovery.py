@@ -16,7 +16,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import replace
 from typing import Final
 
-from kudu_storage._native.base.disk import Disk
+from kudu_storage._native.base import Disk
 from kudu_storage.common import structs
 from kudu_storage.common.disk_errors import disk_errors
 from kudu_storage.common.limits import MIB

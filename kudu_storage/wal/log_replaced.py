@@ -4,8 +4,7 @@ An operation replaces all earlier ones with the same or a higher index. Across s
 footer reveals this. Within a segment nothing records it, so the segment is scanned once, natively, unless its writer or
 footer shows that there is nothing to find. May not touch: segments, except to read them.
 """
-from kudu_storage._native.wal.replaced import CutFinder
-from kudu_storage._native.wal.writer import LogWriter
+from kudu_storage._native.wal import CutFinder, LogWriter
 from kudu_storage.wal.reader import Segment
 from kudu_storage.wal.segment_list import SegmentList
 

@@ -1,5 +1,5 @@
 """Collects a log's terms, configurations and last COMMIT in one native pass, for a replica's startup."""
-from kudu_storage._native.wal.operations import LogScan
+from kudu_storage._native.wal import LogScan
 from kudu_storage.wal.reader import list_segments, open_segment
 
 __all__ = ["LogScan", "scan_log"]

@@ -4,8 +4,8 @@ import os
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 
-from kudu_storage._native.base.disk import Disk
-from kudu_storage._native.wal.writer import LogWriter
+from kudu_storage._native.base import Disk
+from kudu_storage._native.wal import LogWriter
 from kudu_storage.errors import DiskError, KuduStorageError
 from kudu_storage.fs.files.layout import segment_name
 from kudu_storage.wal.log_recovery import may_be_unsynced, sync_file

@@ -9,9 +9,7 @@ import os
 from collections.abc import Iterator
 from typing import Any
 
-from kudu_storage._native.base.crc32c import crc32c
-from kudu_storage._native.base.disk import Disk
-from kudu_storage._native.encoding.codec import compress
+from kudu_storage._native.base import Disk, compress, crc32c
 from kudu_storage.common.hybrid_time import now
 from kudu_storage.fs.files.layout import ARCHIVE_RECORD
 from kudu_storage.fs.files.presence import exists

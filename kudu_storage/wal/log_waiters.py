@@ -18,9 +18,8 @@ import weakref
 from collections.abc import Awaitable
 from typing import Any, Final
 
-from kudu_storage._native.base.uninterrupted import finalizer
-from kudu_storage._native.wal.futures import FutureQueue, Waiters, resolve
-from kudu_storage._native.wal.writer import Append, LogWriter
+from kudu_storage._native.base import finalizer
+from kudu_storage._native.wal import Append, FutureQueue, LogWriter, Waiters, resolve
 from kudu_storage.errors import LogBackpressure, WaitTimeout
 from kudu_storage.process.event_loop import running_loop
 from kudu_storage.wal.blocking_waits import ROOM_POLL_S, WriterHolder, no_room

@@ -10,7 +10,7 @@ import os
 import threading
 from typing import Any, Final
 
-from kudu_storage._native.base.disk import Disk
+from kudu_storage._native.base import Disk
 from kudu_storage.common.opid import MINIMUM_OPID, OpId
 from kudu_storage.errors import BadChecksum, BadFormat, NoSpace
 from kudu_storage.fs.files import kinds

@@ -21,10 +21,8 @@ import struct
 from collections.abc import Iterable
 from typing import Final, NamedTuple
 
-from kudu_storage._native.base.crc32c import crc32c
-from kudu_storage._native.base.disk import Disk
-from kudu_storage._native.base.in_place import write_in_place
-from kudu_storage._native.wal.manifest import MANIFEST_NAME
+from kudu_storage._native.base import Disk, crc32c, write_in_place
+from kudu_storage._native.wal import MANIFEST_NAME
 from kudu_storage.common.disk_errors import disk_error
 from kudu_storage.errors import DiskError
 from kudu_storage.fs.files.presence import exists, status_of

@@ -13,8 +13,7 @@ import struct
 import zlib
 from typing import Final
 
-from kudu_storage._native.base.disk import Disk
-from kudu_storage._native.base.in_place import is_on_btrfs, write_in_place
+from kudu_storage._native.base import Disk, is_on_btrfs, write_in_place
 from kudu_storage.common.disk_errors import disk_error
 from kudu_storage.errors import DiskError, NewerVersion
 from kudu_storage.fs.files.presence import exists

@@ -18,8 +18,7 @@ from typing import Any, Final, Literal
 
 lazy from google.protobuf.message import DecodeError, Message
 
-from kudu_storage._native.wal.entry import EntryTally
-from kudu_storage._native.wal.segment import BatchChunk, SegmentScanner, find_entry_header, read_batch_at
+from kudu_storage._native.wal import BatchChunk, EntryTally, SegmentScanner, find_entry_header, read_batch_at
 from kudu_storage.common import structs
 from kudu_storage.common.limits import SEGMENT_HEADER_BYTES_MAX
 from kudu_storage.errors import (

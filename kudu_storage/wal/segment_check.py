@@ -7,8 +7,7 @@ import time
 from collections.abc import Callable, Generator, Iterator
 from typing import Final
 
-from kudu_storage._native.wal.entry import EntryTally
-from kudu_storage._native.wal.segment import BatchChunk
+from kudu_storage._native.wal import BatchChunk, EntryTally
 from kudu_storage.common.structs import struct
 from kudu_storage.errors import BadFormat, BlankSegment, Contradiction, DiskError, KuduStorageError, MissingOperations
 from kudu_storage.wal.reader import Segment, SegmentFile

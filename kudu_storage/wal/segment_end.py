@@ -5,7 +5,7 @@
 """
 from dataclasses import field
 
-from kudu_storage._native.wal.segment import SegmentScanner
+from kudu_storage._native.wal import SegmentScanner
 from kudu_storage.common.structs import struct
 from kudu_storage.errors import BadFormat, DiskError, KuduStorageError
 from kudu_storage.wal.reader import Segment

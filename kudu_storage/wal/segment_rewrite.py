@@ -4,7 +4,7 @@ import os
 from collections.abc import Iterable
 from typing import Final
 
-from kudu_storage._native.base.disk import Disk
+from kudu_storage._native.base import Disk
 from kudu_storage.common.limits import MIB
 from kudu_storage.fs.files import kinds
 from kudu_storage.fs.files.encryption import apply_cipher, content_offset, new_file

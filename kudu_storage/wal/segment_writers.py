@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 lazy from google.protobuf.message import DecodeError
 
-from kudu_storage._native.base.crc32c import crc32c
+from kudu_storage._native.base import crc32c
 from kudu_storage.protos import pb
 
 

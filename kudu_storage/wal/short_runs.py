@@ -10,7 +10,7 @@ import os
 from collections.abc import Sequence
 from typing import Final
 
-from kudu_storage._native.base.disk import Disk
+from kudu_storage._native.base import Disk
 from kudu_storage.errors import DiskError
 from kudu_storage.fs.files import kinds
 from kudu_storage.wal.number_file import NumberFile

@@ -20,7 +20,7 @@ from collections.abc import Collection, Sequence
 from dataclasses import field, replace
 from typing import Final, Literal
 
-from kudu_storage._native.wal.entry import EntryTally
+from kudu_storage._native.wal import EntryTally
 from kudu_storage.common.limits import MIB
 from kudu_storage.common.shortages import is_shortage
 from kudu_storage.common.structs import struct

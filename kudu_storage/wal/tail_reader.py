@@ -17,9 +17,8 @@ from collections import deque
 from collections.abc import AsyncIterator, Callable, Iterator
 from typing import Any, Final, Protocol
 
-from kudu_storage._native.base.uninterrupted import uninterrupted
-from kudu_storage._native.wal.entries import Entry, EntryIterator
-from kudu_storage._native.wal.writer import LogWriter, seconds_of
+from kudu_storage._native.base import uninterrupted
+from kudu_storage._native.wal import Entry, EntryIterator, LogWriter, seconds_of
 from kudu_storage.background.blocking import in_thread
 from kudu_storage.common.pacer import Pacer
 from kudu_storage.common.time_limits import given_up_when

@@ -8,7 +8,7 @@ from support.effort import tries
 from support.files.crash_disk import CrashedDirectory, each_state, fates
 
 from kudu_storage import Log
-from kudu_storage._native.testing.recording_disk import RecordingDisk
+from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.errors import CorruptionError
 from kudu_storage.fs.files.layout import LOG_INSTANCE
 from kudu_storage.wal import lineage

@@ -7,7 +7,7 @@ from support.files.backups import append, filled_log, payloads_in, people, rows_
 from support.files.crash_disk import CrashedDirectory, each_state, fates
 from support.files.encryption import KEY, contents
 
-from kudu_storage._native.testing.recording_disk import RecordingDisk
+from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.embedded.backup.file_system import back_up_tablets
 from kudu_storage.fs.roots import server_roots
 from kudu_storage.wal.backup.plain_log import back_up_log

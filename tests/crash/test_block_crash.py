@@ -11,7 +11,7 @@ from support.effort import one_in, some, tries
 from support.files.block_store import BlockScript, data_roots, goes_on, judge
 from support.files.crash_disk import CrashedDirectory, Fate, each_state, fates
 
-from kudu_storage._native.testing.recording_disk import RecordingDisk
+from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.fs.blocks import open_block_manager
 
 if TYPE_CHECKING:

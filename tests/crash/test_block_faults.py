@@ -12,8 +12,8 @@ import pytest
 from support.effort import one_in
 from support.files.block_store import TINY, content, data_roots
 
-from kudu_storage._native.base.disk import Disk
-from kudu_storage._native.testing.recording_disk import RecordingDisk
+from kudu_storage._native.base import Disk
+from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.errors import DirectoryFailed, DiskError, KuduStorageError, NoSpace
 from kudu_storage.fs.blocks import open_block_manager
 from kudu_storage.fs.blocks.file_manager import FileBlockManager

@@ -13,7 +13,7 @@ from support.files.crash_disk import CrashedDirectory, Fate, each_state, fates
 from support.files.encryption import KEY, OTHER_KEY, contents, filled_tablet, reused_keystreams
 
 from kudu_storage import Log, Tablet
-from kudu_storage._native.testing.recording_disk import RecordingDisk
+from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.errors import KuduStorageError, MissingKey, NoSpace
 from kudu_storage.fs.blocks import open_block_manager
 from kudu_storage.fs.blocks.options import BlockOptions

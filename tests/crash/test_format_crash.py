@@ -3,7 +3,7 @@ import pytest
 from support.files.crash_disk import CrashedDirectory, each_state, fates
 
 from kudu_servers.base.directories import open_directories
-from kudu_storage._native.testing.recording_disk import RecordingDisk
+from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.fs.file_system import format_file_system
 from kudu_storage.fs.roots import server_roots

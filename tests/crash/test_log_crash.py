@@ -15,7 +15,7 @@ from support.wal.fast_logs import enter_filled_segment, pretend_cores
 from support.wal.log_history import LogScript, Moment, check_reopens, scripted
 
 from kudu_storage import Log
-from kudu_storage._native.testing.recording_disk import RecordingDisk
+from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.errors import CorruptionError, MissingSegment
 from kudu_storage.wal.manifest import read_log_manifest, record_start
 

@@ -16,7 +16,7 @@ from support.waiting import wait_until
 from support.wal.stored_faults import FAULTS, inject
 
 from kudu_storage import Log, Tablet, schema_of
-from kudu_storage._native.testing.recording_disk import RecordingDisk
+from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.errors import DiskError, KuduStorageError, LogPoisoned
 from kudu_storage.protos import pb
 from kudu_storage.wal.archive import log_archive

@@ -15,8 +15,8 @@ import pytest
 from support.waiting import until
 
 from kudu_storage import Log
-from kudu_storage._native.testing.recording_disk import RecordingDisk
-from kudu_storage._native.wal.writer import Append
+from kudu_storage._native.testing import RecordingDisk
+from kudu_storage._native.wal import Append
 from kudu_storage.errors import DiskError, KuduStorageError, LogBackpressure, LogPoisoned, NoSpace, NotYetWritten
 from kudu_storage.protos import message_class
 from kudu_storage.tablet.writes.log_messages import no_op_commit

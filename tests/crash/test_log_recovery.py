@@ -11,7 +11,7 @@ from support.waiting import wait_until
 from support.wal.stored_faults import drop_manifests
 
 from kudu_storage import Log
-from kudu_storage._native.testing.recording_disk import RecordingDisk
+from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.errors import CorruptionError, MissingOperations, NotFound
 from kudu_storage.protos import message_class
 from kudu_storage.wal.reader import open_segment

@@ -11,7 +11,7 @@ from support.files.copies import filled, rows_checksum
 from support.files.crash_disk import CrashedDirectory, Fate, each_state, fates
 
 from kudu_servers.tablet_manager.files import ReplicaFiles, Stored
-from kudu_storage._native.testing.recording_disk import RecordingDisk
+from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import DiskError
 from kudu_storage.fs.file_system import check_file_system

@@ -15,8 +15,8 @@ from support.files.crash_disk import Call, CrashedDirectory, Fate, each_state, f
 from support.replicas.tablet_group import lay_out, rows_of
 from support.tablet.write_requests import SCHEMA, TABLET, alter_request, request_id, wider, write_request
 
-from kudu_storage._native.testing.recording_disk import RecordingDisk
-from kudu_storage.common.hybrid_clock import HybridClock
+from kudu_storage._native.base import HybridClock
+from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.fs.file_system import format_file_system, server_instance
 from kudu_storage.fs.roots import server_roots
 from kudu_storage.local_replica.replicated import BlockCache

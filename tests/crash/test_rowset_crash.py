@@ -20,8 +20,8 @@ from support.models import delta_twin as twin
 from support.tablet import delta_rows
 from support.tablet.mini_tablet import DATA_UUID, MiniTablet, Rows, expected_rows, random_write, read_rowset
 
-from kudu_storage._native.base.disk import Disk
-from kudu_storage._native.testing.recording_disk import RecordingDisk
+from kudu_storage._native.base import Disk
+from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.errors import DirectoryFailed, KuduStorageError
 from kudu_storage.fs.block_references import live_references
 from kudu_storage.fs.blocks import BlockManager, open_block_manager

@@ -14,7 +14,7 @@ from support.effort import some
 from support.files.copies import filled, rows_checksum
 from support.files.crash_disk import CrashedDirectory, Fate, each_state, fates
 
-from kudu_storage._native.testing.recording_disk import RecordingDisk
+from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.common.tablet_files import block, segment
 from kudu_storage.errors import KuduStorageError
 from kudu_storage.fs.block_references import live_references

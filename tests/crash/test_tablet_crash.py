@@ -12,7 +12,7 @@ from support.files.crash_disk import CrashedDirectory, Fate, each_state, fates
 from support.models.tablet_model import Model, Operation, model_schema, random_operation, write_batch
 
 from kudu_storage import Tablet
-from kudu_storage._native.testing.recording_disk import RecordingDisk
+from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.errors import KuduStorageError, LogPoisoned, NoSpace, RowsNotWritten
 
 if TYPE_CHECKING:

@@ -18,7 +18,7 @@ from support.files.crash_disk import CrashedDirectory, Fate, each_state, fates
 from support.models.tablet_model import Model, check_rows, model_schema, random_operation, write_batch
 
 from kudu_storage import Tablet
-from kudu_storage._native.testing.recording_disk import RecordingDisk
+from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.errors import DirectoryFailed, KuduStorageError, LogPoisoned, TabletFailed
 from kudu_storage.fs.file_system import check_file_system
 from kudu_storage.fs.roots import server_roots

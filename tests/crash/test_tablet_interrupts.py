@@ -26,7 +26,7 @@ from support.waiting import WAIT_S, wait_until
 
 import kudu_storage.client as kudu
 from kudu_storage import Tablet
-from kudu_storage._native.testing.recording_disk import RecordingDisk
+from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.errors import KuduStorageError, TabletClosed, WaitTimeout
 
 SAMPLE = os.environ.get("KUDU_STORAGE_INTERRUPTS", "6")

@@ -16,7 +16,7 @@ from support.tablet.accounts import balances, new_accounts, transfer
 from support.waiting import WAIT_S
 
 from kudu_storage import Tablet
-from kudu_storage._native.testing.recording_disk import RecordingDisk
+from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.embedded.shared import connection
 from kudu_storage.errors import NoSpace, TabletClosed, TransactionAborted
 from kudu_storage.tablet.writes.sole_leader import SoleLeader

@@ -16,14 +16,9 @@ from support.effort import tries
 from support.files import cfiles
 from support.files.blocks import one_column
 
-from kudu_storage._native.cfile.cursor import ColumnCursor
-from kudu_storage._native.cfile.reader import CFileReader
-from kudu_storage._native.columns.predicates import ColumnTests
-from kudu_storage._native.deltas.apply import DeltaApplier
-from kudu_storage._native.rows.layout import RowLayout
-from kudu_storage._native.rows.mvcc import Snapshot
-from kudu_storage._native.scans.bloom_reader import BloomReader
-from kudu_storage._native.scans.rowset import RowSetReader
+from kudu_storage._native.rows import ColumnTests, RowLayout, Snapshot
+from kudu_storage._native.stores import CFileReader, ColumnCursor, DeltaApplier
+from kudu_storage._native.tablet import BloomReader, RowSetReader
 from kudu_storage.errors import BadFormat, KuduStorageError
 from kudu_storage.schema import types
 from kudu_storage.schema.schema import ColumnSchema, Schema

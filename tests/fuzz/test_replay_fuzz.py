@@ -69,7 +69,7 @@ class Target:
         self.wal.write_bytes(data)
 
     def moments(self) -> list[int]:
-        from kudu_storage._native.wal.entry import parse_batch
+        from kudu_storage._native.wal import parse_batch
         from kudu_storage.wal.reader import open_segment
 
         found = []

@@ -18,12 +18,10 @@ from hypothesis import strategies as st
 from support.effort import tries
 from support.files.blocks import ALL_TYPES, SAMPLE_ROW, column, rows_of
 
-from kudu_storage._native.columns.block import ColumnBlock
-from kudu_storage._native.columns.text import csv as csv_of
-from kudu_storage._native.columns.text import jsonl as jsonl_of
-from kudu_storage._native.row_files.csv_rows import CsvRows
-from kudu_storage._native.row_files.json_rows import JsonRows
-from kudu_storage._native.row_files.text_rows import TextRows
+from kudu_storage._native.row_files import CsvRows, JsonRows, TextRows
+from kudu_storage._native.rows import ColumnBlock
+from kudu_storage._native.rows import csv_text as csv_of
+from kudu_storage._native.rows import jsonl as jsonl_of
 from kudu_storage.schema.schema import Schema
 
 TEXTS = Schema((column("a", "STRING"), column("b", "STRING"), column("c", "STRING")))

@@ -13,7 +13,6 @@ from support.effort import tries
 
 from kudu_storage.errors import BadFrame, KuduStorageError
 from kudu_storage.protos import message_class
-from kudu_storage.rpc.core.codes import remote_error
 from kudu_storage.rpc.core.framing import (
     NEGOTIATE_CALL_ID,
     Frame,
@@ -27,6 +26,7 @@ from kudu_storage.rpc.core.framing import (
     parse_request,
     parse_response,
 )
+from kudu_storage.rpc.core.remote_errors import remote_error
 from kudu_storage.rpc.negotiation import CONNECTION_HEADER, ClientNegotiation, ServerNegotiation, State
 
 METHOD = Method("kudu.tserver.TabletServerService", "Write")

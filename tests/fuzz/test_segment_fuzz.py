@@ -17,8 +17,7 @@ from support.effort import bits_of
 from support.wal import wal_format as spec
 from support.wal.segments import CODEC_DIRECTORIES, memory_file, scan_fd, shortened
 
-from kudu_storage._native.wal.entry import EntryTally, parse_batch
-from kudu_storage._native.wal.segment import SegmentScanner
+from kudu_storage._native.wal import EntryTally, SegmentScanner, parse_batch
 from kudu_storage.errors import BadFormat, CorruptionError, KuduStorageError
 from kudu_storage.wal.reader import open_segment
 

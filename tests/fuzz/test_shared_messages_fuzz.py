@@ -12,7 +12,7 @@ from support.effort import tries
 from support.sharing import people_schema
 
 from kudu_storage import Log, Tablet
-from kudu_storage.embedded.shared._wire import is_plain_pickle, message, take_messages
+from kudu_storage._native.tablet import is_plain_pickle, message, take_messages
 from kudu_storage.embedded.shared.messages import REQUEST, decode, encode
 from kudu_storage.errors import Unsupported
 

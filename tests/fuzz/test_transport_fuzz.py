@@ -17,10 +17,10 @@ from support.rpc.transport_nodes import FakeAdmin
 from consensus.raft.messages import UpdateRequest, UpdateResponse, VoteRequest, VoteResponse
 from consensus.raft.refusals import UpdateError, VoteDenial
 from consensus.transport import Endpoint, wire
+from consensus.transport._native import fixed64_field, ops_field, split_request
 from consensus.transport.configs import change_from, config_from, record_config
 from consensus.transport.names import Names
 from consensus.transport.service import SERVICE
-from kudu_storage._native.messages.consensus_ops import fixed64_field, ops_field, split_request
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import BadFormat, BadFrame, InvalidArgument, RequestRefused
 from kudu_storage.protos import message_class

@@ -11,10 +11,14 @@ from hypothesis import strategies as st
 from support.effort import tries
 from support.files.blocks import ALL_TYPES, SAMPLE_ROW, rows_of
 
-from kudu_storage._native.columns.arrow import ArrowStream
-from kudu_storage._native.columns.block import ColumnBlock
-from kudu_storage._native.columns.kudu_columnar import ColumnarEncoder, decode_columnar
-from kudu_storage._native.columns.kudu_rowwise import RowwiseEncoder, decode_rowwise
+from kudu_storage._native.rows import (
+    ArrowStream,
+    ColumnarEncoder,
+    ColumnBlock,
+    RowwiseEncoder,
+    decode_columnar,
+    decode_rowwise,
+)
 from kudu_storage.errors import CorruptionError
 
 BIG = 1 << 30

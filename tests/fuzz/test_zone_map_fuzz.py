@@ -10,10 +10,8 @@ from support.effort import bits_of, tries
 from support.files import cfiles, zone_maps
 from support.files.blocks import one_column
 
-from kudu_storage._native.columns.block import ColumnBlock
-from kudu_storage._native.columns.predicates import ColumnTests
-from kudu_storage._native.rows.layout import RowLayout
-from kudu_storage._native.scans.candidates import CandidateRows
+from kudu_storage._native.rows import ColumnBlock, ColumnTests, RowLayout
+from kudu_storage._native.tablet import CandidateRows
 from kudu_storage.errors import BadFormat, CorruptionError
 from kudu_storage.schema.schema import ColumnSchema, Schema
 from kudu_storage.tablet.cfile.block_source import open_column_file

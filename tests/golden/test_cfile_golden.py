@@ -12,11 +12,8 @@ from typing import Any
 import pytest
 from support.files import cfiles
 
-from kudu_storage._native.cfile.block_sink import BlockSink
-from kudu_storage._native.cfile.cursor import ColumnCursor
-from kudu_storage._native.cfile.reader import CFileReader
-from kudu_storage._native.cfile.writer import CFileWriter
-from kudu_storage._native.scans.bloom_reader import BloomReader
+from kudu_storage._native.stores import BlockSink, CFileReader, CFileWriter, ColumnCursor
+from kudu_storage._native.tablet import BloomReader
 from kudu_storage.errors import (
     BadChecksum,
     CorruptionError,

@@ -7,9 +7,7 @@ from pathlib import Path
 import pytest
 from support.files import stopped
 
-from kudu_storage._native.columns.row_checksum import checksum
-from kudu_storage._native.rows.layout import RowLayout
-from kudu_storage._native.rows.mvcc import Snapshot
+from kudu_storage._native.rows import RowLayout, Snapshot, checksum
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.fs.blocks import open_block_manager
 from kudu_storage.fs.superblock import read_superblock

@@ -11,7 +11,7 @@ import pytest
 from support.fixtures import fixtures_root, recorded
 from support.wal.segments import COUNTS, GOLDEN, golden
 
-from kudu_storage._native.wal.entry import EntryTally
+from kudu_storage._native.wal import EntryTally
 from kudu_storage.common.opid import OpId
 from kudu_storage.wal.reader import Segment, list_segments, open_segment
 from kudu_storage.wal.tools.verify import verify

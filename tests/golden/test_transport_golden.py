@@ -13,9 +13,9 @@ from consensus.raft.configuration import MemberType
 from consensus.raft.messages import Kind, UpdateRequest, UpdateResponse, VoteRequest, VoteResponse
 from consensus.raft.refusals import UpdateError
 from consensus.transport import configs, wire
+from consensus.transport._native import ops_field, split_request
 from consensus.transport.names import Names
-from kudu_storage._native.messages.consensus_ops import ops_field, split_request
-from kudu_storage._native.wal.entry import parse_batch
+from kudu_storage._native.wal import parse_batch
 from kudu_storage.protos import message_class
 
 CALLS = json.loads((Path(__file__).parent / "transport" / "consensus_calls.json").read_text())

@@ -14,10 +14,9 @@ from support.files.blocks import column
 from support.fixtures import NO_RECORDINGS, fixtures_root
 from support.real_kudu import oracle
 
-from kudu_storage._native.base.disk import Disk
-from kudu_storage._native.cfile.block_sink import BlockSink
-from kudu_storage._native.cfile.writer import BloomWriter, CFileWriter
-from kudu_storage._native.columns.block import ColumnBlock
+from kudu_storage._native.base import Disk
+from kudu_storage._native.rows import ColumnBlock
+from kudu_storage._native.stores import BlockSink, BloomWriter, CFileWriter
 from kudu_storage.fs.files.pb_container import write_container
 from kudu_storage.protos import message_class
 from kudu_storage.schema import types

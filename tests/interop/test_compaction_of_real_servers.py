@@ -14,13 +14,9 @@ from typing import Any
 import pytest
 from support.fixtures import NO_RECORDINGS, fixtures_root, recorded
 
-from kudu_storage._native.cfile.cursor import ColumnCursor
-from kudu_storage._native.columns.row_checksum import checksum
-from kudu_storage._native.deltas.apply import DeltaApplier
-from kudu_storage._native.deltas.change_list import DeltaRun
-from kudu_storage._native.rewrites.base_rows import BaseRows
-from kudu_storage._native.rows.layout import RowLayout
-from kudu_storage._native.rows.mvcc import Snapshot
+from kudu_storage._native.rows import RowLayout, Snapshot, checksum
+from kudu_storage._native.stores import ColumnCursor, DeltaApplier, DeltaRun
+from kudu_storage._native.tablet import BaseRows
 from kudu_storage.fs.block_references import rowset_blocks
 from kudu_storage.fs.blocks import BlockManager, open_block_manager
 from kudu_storage.fs.superblock import from_message

@@ -15,19 +15,12 @@ from typing import Any
 import pytest
 from support.fixtures import NO_RECORDINGS, fixtures_root, recorded
 
-from kudu_storage._native.cfile.cursor import ColumnCursor
-from kudu_storage._native.columns.block import ColumnBlock
-from kudu_storage._native.columns.row_checksum import checksum
-from kudu_storage._native.deltas.apply import DeltaApplier
-from kudu_storage._native.deltas.change_list import DeltaRun, DeltaStats
-from kudu_storage._native.rows.layout import RowLayout
-from kudu_storage._native.rows.mvcc import Snapshot
+from kudu_storage._native.rows import ColumnBlock, RowLayout, Snapshot, checksum
+from kudu_storage._native.stores import CFileReader, ColumnCursor, DeltaApplier, DeltaRun, DeltaStats
 from kudu_storage.fs.files.pb_container import read_container, read_single
 from kudu_storage.fs.superblock import TYPE, from_message
 from kudu_storage.protos import message_class
 from kudu_storage.schema.schema import ColumnSchema, Schema
-
-cfile_reader = pytest.importorskip("kudu_storage._native.cfile.reader", reason="column files cannot be read yet")
 
 CASE = "many-rowsets-kill9"
 BATCH_ROWS = 777
@@ -60,7 +53,7 @@ class StoredServer:
         return read_single(self.root / "wal" / "tablet-meta" / tablet_id, message_class(TYPE))
 
     def column_file(self, block: Any) -> Any:
-        return cfile_reader.CFileReader(*self.blocks[block.id])
+        return CFileReader(*self.blocks[block.id])
 
 
 @pytest.fixture(scope="module")

@@ -12,7 +12,7 @@ from support.ports import reserve_address
 from support.real_kudu.oracle import KuduBinaries, MiniCluster, OracleError, OurMaster, OurTabletServer, Server
 from support.waiting import wait_until
 
-from kudu_storage._native.testing.recording_disk import RecordingDisk
+from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.client import Client
 from kudu_storage.errors import DiskError, KuduStorageError
 from kudu_storage.fs.files.key_providers import DefaultProvider

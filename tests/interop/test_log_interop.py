@@ -13,7 +13,7 @@ from support.wal.fast_logs import enter_filled_segment, pretend_cores
 from support.wal.typed_entries import commit, replicate
 
 from kudu_storage import Log
-from kudu_storage._native.testing.recording_disk import RecordingDisk
+from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.common.opid import OpId
 from kudu_storage.replay import replay
 from kudu_storage.schema.row_codec import RowOp

@@ -19,10 +19,8 @@ from support.tablet.mini_tablet import DATA_UUID, TABLET_ID, MiniTablet, expecte
 from support.wal.typed_entries import commit, replicate
 
 from kudu_storage import Log
-from kudu_storage._native.base.disk import Disk
-from kudu_storage._native.columns.row_checksum import checksum
-from kudu_storage._native.rows.layout import RowLayout
-from kudu_storage._native.rows.mvcc import Snapshot
+from kudu_storage._native.base import Disk
+from kudu_storage._native.rows import RowLayout, Snapshot, checksum
 from kudu_storage.fs.blocks import open_block_manager
 from kudu_storage.fs.blocks.directories import create_directories
 from kudu_storage.fs.consensus_metadata import TYPE as CMETA_TYPE

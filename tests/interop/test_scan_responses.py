@@ -29,7 +29,7 @@ from support.tablet.scanned_table import (
 )
 
 from kudu_storage import Tablet
-from kudu_storage._native.scans.candidates import skipped_rows
+from kudu_storage._native.tablet import skipped_rows
 from kudu_storage.common.hybrid_time import from_micros
 from kudu_storage.tablet.stores import pruning
 

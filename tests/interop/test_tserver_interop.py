@@ -15,7 +15,7 @@ from support.real_kudu import oracle
 from support.waiting import wait_until
 
 from kudu_servers.tserver.server import TabletServer
-from kudu_storage._native.testing.recording_disk import RecordingDisk
+from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.fs.block_references import live_references
 from kudu_storage.fs.blocks import open_block_manager
 from kudu_storage.fs.superblock import read_superblock

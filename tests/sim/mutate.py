@@ -85,6 +85,7 @@ def mutated(bug: Mutation | list[Mutation], into: Path, *, copies_all: bool = Fa
         if needs_all or package == "consensus" or any(path.startswith(f"{package}/") for path in texts):
             shutil.copytree(BUILT / package, into / package, ignore=unneeded)
     for path, text in texts.items():
+        (into / path).parent.mkdir(exist_ok=True)       # An installed package has no directories of Cython files.
         (into / path).write_text(text)
         Path(cache_from_source(into / path)).unlink(missing_ok=True)
     if modules := [name for name, files in EXTENSIONS.items() if any(ROOT / path in files for path in texts)]:
@@ -97,10 +98,12 @@ def _build(modules: list[str], into: Path, what: str) -> None:
         shutil.copy(ROOT / name, into / name)
     for pattern in ("kudu_storage/**/*.pxd", "kudu_storage/**/*.h", "consensus/**/*.pxd", "kudu_servers/**/*.pxd"):
         for source in ROOT.glob(pattern):
-            shutil.copy(source, into / source.relative_to(ROOT))
+            (target := into / source.relative_to(ROOT)).parent.mkdir(exist_ok=True)
+            shutil.copy(source, target)
     for module in modules:
         for source in EXTENSIONS[module]:
             if not (target := into / source.relative_to(ROOT)).exists():
+                target.parent.mkdir(exist_ok=True)
                 shutil.copy(source, target)
         for built in into.glob(f"{module.replace('.', '/')}.*.so"):
             built.unlink()

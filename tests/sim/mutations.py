@@ -311,7 +311,7 @@ DRIVER = [
              "tests/unit/replica/test_replica_log_port.py", "stack"),
     Mutation("driver", "a proposal is logged with another timestamp than the core saw", "consensus/member/_driver.pyx", "<tuple?> self._stamp(batch.payloads, timestamp)", "self._stamp(batch.payloads, 1)[0], timestamp", "", "", "stack"),
     Mutation("driver", "every peer's timestamp is accepted", _DRIVER, "        if self._clock.is_plausible(timestamp):\n", "        if True:\n", "", "tests/unit/replica/test_replica_clock.py", ""),
-    Mutation("driver", "a peer's timestamp is compared only with the local wall clock", "kudu_storage/common/hybrid_clock.pyx",
+    Mutation("driver", "a peer's timestamp is compared only with the local wall clock", "kudu_storage/_native/base/hybrid_clock.pyx",
              "max(latest >> LOGICAL_BITS, self._wall_us())", "self._wall_us()", "", "tests/unit/common/test_hybrid_clock.py", ""),
     Mutation("R17", "a readmitted member acts on the old configs that it passes", "follower_role.py",
              "OpId(request.term if request.committed_index else 0, request.committed_index)", "OpId(0, 0)", "",

@@ -18,7 +18,7 @@ from support.files.crash_disk import CrashedDirectory, Fate
 from support.virtual_time import VirtualLoop
 
 from consensus import RaftReplica, StateMachine
-from consensus.member.clock import LoopClock
+from consensus.member._native import LoopClock
 from consensus.member.member import Member
 from consensus.raft import effects as fx
 from consensus.raft.configuration import Config
@@ -28,9 +28,9 @@ from consensus.raft.origin import Origin
 from consensus.raft.timing import MS, Timing
 from consensus.replica.status import Life
 from kudu_storage import Log
-from kudu_storage._native.testing.recording_disk import RecordingDisk
-from kudu_storage._native.wal.operations import operations
-from kudu_storage.common.hybrid_clock import HybridClock
+from kudu_storage._native.base import HybridClock
+from kudu_storage._native.testing import RecordingDisk
+from kudu_storage._native.wal import operations
 from kudu_storage.common.hybrid_time import from_micros
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import (

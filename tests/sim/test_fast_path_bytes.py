@@ -20,14 +20,14 @@ from support.effort import tries
 from support.rpc.consensus_wire import TABLET
 from support.tablet.fake_ports import FakeMachine, FakeOwner
 
+from consensus.member._native import LogMarks
 from consensus.member.driver import Driver
-from consensus.member.log_marks import LogMarks
 from consensus.member.log_port import Events, ReplicaLog
 from consensus.raft import Raft, Recovered, voters
 from consensus.raft.inputs import Quiesce, ReadBarrier, Transfer
 from consensus.transport import Endpoint
 from kudu_storage import Log
-from kudu_storage._native.testing.recording_disk import RecordingDisk
+from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.errors import ConnectionLost, KuduStorageError, RpcBackpressure
 from kudu_storage.protos import message_class
 from kudu_storage.rpc.connection import Reply, State

@@ -9,9 +9,9 @@ import gc
 from support.files import cfiles
 from support.files.blocks import one_column
 
-from kudu_storage._native.cfile.block_cache import BlockCache
-from kudu_storage._native.scans.rowset import KeyFinder
-from kudu_storage._native.wal.huge_pages import mapped_bytes
+from kudu_storage._native.stores import BlockCache
+from kudu_storage._native.tablet import KeyFinder
+from kudu_storage._native.wal import mapped_bytes
 from kudu_storage.tablet.cfile.block_source import open_column_file
 
 IS_REPORTED = hasattr(ctypes.CDLL(None), "mallinfo2")   # since glibc 2.33

@@ -9,7 +9,7 @@ from pathlib import Path
 from types import FrameType
 from typing import Any
 
-from kudu_storage._native.testing.line_interrupts import LineInterrupt
+from kudu_storage._native.testing import LineInterrupt
 
 TESTS = str(Path(__file__).parents[1])
 

@@ -5,7 +5,7 @@ import contextlib
 import threading
 
 import kudu_storage.client as kudu
-from kudu_storage.embedded.shared._wire import take_messages
+from kudu_storage._native.tablet import take_messages
 from kudu_storage.embedded.shared.connection import UnixConnection
 from kudu_storage.embedded.shared.guest_server import GuestServer
 from kudu_storage.embedded.shared.messages import ERROR, RESULT

@@ -14,7 +14,7 @@ def dotted_name(path: Path) -> str:
 
 
 def included_by(source: Path) -> list[Path]:
-    return [source.with_name(name) for name in re.findall(r'^include "(.+)"', source.read_text(), re.MULTILINE)]
+    return [source.parent / name for name in re.findall(r'^include "(.+)"', source.read_text(), re.MULTILINE)]
 
 
 def files_of(source: Path) -> list[Path]:
@@ -26,4 +26,4 @@ EXTENSIONS = {dotted_name(source): files_of(source)
               for source in sorted(set(PYX_FILES).difference(*map(included_by, PYX_FILES)))}
 
 if __name__ == "__main__":
-    print(*(dotted_name(path) for path in PYX_FILES if path.with_suffix(".pyi").exists()))
+    print(*EXTENSIONS)

@@ -55,8 +55,7 @@ def _of_python(tree: ast.Module) -> Iterator[tuple[str, str]]:
         if isinstance(node, (ast.Import, ast.ImportFrom)):
             assert not getattr(node, "level", 0), "imports are absolute"
             for alias in node.names:
-                yield (alias.name, alias.name) if isinstance(node, ast.Import) else (
-                    str(node.module), f"{node.module}.{alias.name}")
+                yield (alias.name, alias.name) if isinstance(node, ast.Import) else _origin(node.module, alias.name)
 
 
 def bound_name(alias: ast.alias) -> str:
@@ -68,11 +67,16 @@ def _of_cython(text: str) -> Iterator[tuple[str, str]]:
     for module, listed in _CYTHON_IMPORT.findall(code):
         assert not module.startswith("."), "imports are absolute"
         for name in (item.split()[0] for item in listed.strip("()").split(",") if item.strip()):
-            yield (_declared_in(module).get(name, module), f"{module}.{name}") if module else (name, name)
+            yield _origin(module, name) if module else (name, name)
+
+
+def _origin(module: str, name: str) -> tuple[str, str]:
+    file = _defined_in(module).get(name)
+    return (file, file) if file else (module, f"{module}.{name}")
 
 
 @functools.cache
-def _declared_in(module: str) -> dict[str, str]:
-    """Return the file that declares each name which can be cimported from an extension module."""
-    return {name: module_of(path) for path in EXTENSIONS.get(module, []) if path.suffix == ".pxd"
+def _defined_in(module: str) -> dict[str, str]:
+    """Return the included file that defines each name of an extension module."""
+    return {name: module_of(path) for path in EXTENSIONS.get(module, []) if module_of(path) != module
             for name, origin in bindings(path.read_text()) if origin is None}

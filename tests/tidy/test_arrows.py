@@ -14,7 +14,7 @@ from tidy.sources import MODULES, PACKAGES, ROOT, SOURCES, imports_of, module_of
 pytestmark = pytest.mark.shared_fork        # Each source is parsed only once.
 PAGE = (ROOT / "docs/architecture.md").read_text()
 # The lowest modules of kudu_storage, which every package may import. Each imports only those before it.
-OPEN_TO_ALL = ("errors", "included_files", "common", "process", "protos", "schema")
+OPEN_TO_ALL = ("errors", "common", "process", "protos", "schema")
 FRONT = ""      # a package's own __init__.py and __main__.py
 # Each subpackage and the sibling packages that it may import.
 ARROWS = {
@@ -69,21 +69,28 @@ NATIVE_IN = {
     "consensus": {
         "base.crc32c": "checksums of snapshots",
         "base.follow_ups": "work that a callback of the loop leaves for its own end",
+        "base.hybrid_clock": "the timestamps of operations",
         "base.loop_time": "the loop's clock without a call of Python",
         "base.timer_wheel": "the deadlines of proposals",
+        "encoding.canonical_field": "the usual forms of requests between replicas",
+        "encoding.cursor": "the reading of those requests",
         "encoding.fields": "fields that Kudu's messages do not declare",
-        "messages.consensus_fields": "fields of requests between replicas",
-        "messages.consensus_ops": "operations in these requests, as slices",
+        "encoding.protobuf_writer": "the writing of those requests",
+        "wal.batch": "the cached batches from which requests take operations",
         "wal.entries": "entries that the state machine is given",
+        "wal.entry": "the types of operations",
         "wal.operations": "operations in a log's batches, as slices",
+        "wal.segment": "the batches from the disk from which requests take operations",
         "wal.writer": "tokens of what is appended",
     },
     "kudu_servers": {
         "base.arena": "the spare chunks of rows, which the memory limit sizes",
         "base.buffer_pool": "the buffers that are kept, which the memory limit sizes",
         "base.crc32c": "checksums of what is copied",
+        "base.durations": "the histograms of metrics",
         "base.follow_ups": "work that a callback of the loop leaves for its own end",
         "base.heap": "the allocators of a server's own process",
+        "base.hybrid_clock": "the timestamps of writes and scans",
         "base.lock_file": "the lock of a node's directory, which a fork does not inherit",
         "base.loop_time": "the loop's clock without a call of Python",
         "base.uninterrupted": "whether gevent has patched the threads",
@@ -108,7 +115,8 @@ def table_of(heading: str, page: str = PAGE) -> list[list[str]]:
 
 # Package -> subpackage -> what it opens, in the page's order.
 OPENS = {package: {sub.strip("`/"): opens for sub, opens, *_ in table_of(f"`{package}/`")} for package in PACKAGES}
-LAYER_OF = {sub: int(layer) for layer, subs in table_of("layer") for sub in re.findall(r"`(\w+)`", subs)}
+# Extension module -> the directories that it includes, in the page's order.
+NATIVE = {module.strip("`"): set(re.findall(r"`(\w+)/`", parts)) for module, parts in table_of("module")}
 
 
 def place_of(module: str) -> tuple[str, str]:
@@ -146,8 +154,9 @@ def test_the_page_has_each_package_below_those_that_it_imports() -> None:
         assert not [sub for place, sub in enumerate(subs) if not set(ARROWS[package][sub].split()) <= set(subs[:place])]
 
 
-def test_the_page_has_each_native_package_in_a_layer() -> None:
-    assert LAYER_OF.keys() == subpackages_in(ROOT / "kudu_storage/_native")
+def test_the_page_has_each_native_module_with_its_directories() -> None:
+    assert {name.removeprefix("kudu_storage._native."): {path.parent.name for path in files} - {"_native"}
+            for name, files in EXTENSIONS.items() if name.startswith("kudu_storage._native.")} == NATIVE
 
 
 def test_the_functions_and_classes_that_the_page_leads_to_exist() -> None:
@@ -206,11 +215,11 @@ def test_imports_within_a_package_follow_the_arrows() -> None:
 
 
 def test_native_modules_import_from_lower_layers() -> None:
+    layer_of = {name: layer for layer, (module, parts) in enumerate(NATIVE.items()) for name in (module, *parts)}
     native = [(module, name, module.split(".")[2], name.split(".")[2])
               for module, name in imports_within("kudu_storage/_native")
               if module.count(".") > 1 and name.startswith("kudu_storage._native.")]
-    require_none((module, name) for module, name, sub, other in native
-                 if other != sub and LAYER_OF[other] >= LAYER_OF[sub])
+    require_none((module, name) for module, name, sub, other in native if layer_of[other] > layer_of[sub])
 
 
 def test_no_module_imports_what_imports_it() -> None:

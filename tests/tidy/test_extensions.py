@@ -1,19 +1,19 @@
 """The rules for Cython files that are included in one extension module (docs/contributing.md#native-code)."""
 from __future__ import annotations
 
+import ast
 import builtins
+import re
 from collections import defaultdict
 
 import pytest
 from tidy.cython_names import bindings
 from tidy.native_modules import EXTENSIONS, PYX_FILES, dotted_name
-from tidy.sources import SOURCES, name_of, ours_of
-
-from kudu_storage.included_files import EXTENSION_OF
+from tidy.sources import SOURCES, name_of
 
 pytestmark = pytest.mark.shared_fork        # Each source is parsed only once.
-JOINED = {module: files for module, files in EXTENSIONS.items() if module.endswith("._extension")}
-INCLUDED = {path: module for module, files in JOINED.items() for path in files if path.stem != "_extension"}
+JOINED = {module: files for module, files in EXTENSIONS.items() if any(dotted_name(path) != module for path in files)}
+INCLUDED = {path for module, files in JOINED.items() for path in files if dotted_name(path) != module}
 
 
 def shadowed(texts: dict[str, str]) -> dict[str, list[str]]:
@@ -31,7 +31,7 @@ def shadowed(texts: dict[str, str]) -> dict[str, list[str]]:
 @pytest.mark.parametrize("module", JOINED)
 def test_no_name_shadows_another_in_an_extension_module(module: str) -> None:
     """Cython takes the last of two Python names, and of some C names, without a warning."""
-    assert not shadowed({path.name: path.read_text() for path in JOINED[module]})
+    assert not shadowed({name_of(path): path.read_text() for path in JOINED[module]})
 
 
 @pytest.mark.parametrize("text", [
@@ -61,12 +61,17 @@ def test_the_pxd_file_of_an_included_file_is_included_too() -> None:
     assert not [name_of(path) for path in SOURCES if path.with_suffix(".pyx") in INCLUDED and path not in INCLUDED]
 
 
-def test_each_native_file_that_python_imports_has_a_stub() -> None:
-    imported = {name for path in SOURCES if path.suffix == ".py" for name in ours_of(path)}
-    assert not [name_of(path) for path in PYX_FILES
-                if dotted_name(path) in imported and not path.with_suffix(".pyi").exists()]
+def test_the_extension_modules_have_stubs_and_their_included_files_have_none() -> None:
+    assert {dotted_name(path) for path in PYX_FILES if path.with_suffix(".pyi").exists()} == EXTENSIONS.keys()
 
 
-def test_the_included_files_that_have_a_stub_can_be_imported() -> None:
-    with_stubs = {dotted_name(path): module for path, module in INCLUDED.items() if path.with_suffix(".pyi").exists()}
-    assert with_stubs == EXTENSION_OF
+@pytest.mark.parametrize("module", JOINED)
+def test_a_stub_lists_each_class_and_function_under_the_file_that_defines_it(module: str) -> None:
+    stub = JOINED[module][0].with_suffix(".pyi")
+    defined = {path: {name for name, origin in bindings(path.read_text()) if origin is None}
+               for path in JOINED[module] if path.suffix == ".pyx"}
+    native = set().union(*defined.values())
+    first, *sections = re.split(r"^# -- (\S+) -+$", stub.read_text(), flags=re.MULTILINE)
+    for file, text in [(stub.with_suffix(".pyx").name, first), *zip(sections[::2], sections[1::2], strict=True)]:
+        listed = {node.name for node in ast.parse(text).body if isinstance(node, (ast.ClassDef, ast.FunctionDef))}
+        assert listed & native <= defined[stub.parent / file], file

@@ -69,16 +69,7 @@ class Bench:
     def __init__(self, work: Path, scale: Scale, build: Path | None = None) -> None:
         self.work, self.scale = work, scale
         self._environment = None if build is None else {**os.environ, "PYTHONPATH": str(build)}
-        self.native_cache = self._has_cache()
         self.absent = {name: why for name in peers.PEERS if (why := peers.missing(name)) is not None}
-
-    @staticmethod
-    def _has_cache() -> bool:
-        try:
-            import kudu_storage._native.wal.cache  # noqa: F401
-        except ImportError:
-            return False
-        return True
 
     def _built(self, program: str, *, shared: bool = False) -> str:
         """Return the path of a C program, or of its shared object. It is compiled when it is first needed."""
@@ -130,7 +121,7 @@ class Bench:
 
     def _why_absent(self, cell: Cell, system: str) -> str | None:
         if cell.kind == "cache":
-            return None if system != "kudu" or self.native_cache else "not built: kudu_storage._native.wal.cache"
+            return None
         if cell.compression == "lz4" and _lz4_library() is None:
             return "not installed (pip install lz4)"
         peer = needed_peer(system)

@@ -306,7 +306,7 @@ def cache(spec: Spec) -> Result:
     batches = prepared_batches(pool, calls, batch)
     system = spec["system"]
     if system == "kudu":
-        from kudu_storage._native.wal.cache import LogCache
+        from kudu_storage._native.wal import LogCache
 
         bytes_max = (window + 4 * batch) * (spec["entry_bytes"] + 512)
         messages = LogCache(bytes_max)

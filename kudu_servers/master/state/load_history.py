@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 
 from kudu_servers.base.vitals_wire import Vitals
 from kudu_servers.master.state.tservers import TServer, TServers
-from kudu_storage.common.durations import BOUNDS_S
+from kudu_storage._native.base import BOUNDS_S
 
 INTERVAL_S: Final = 10.0
 SPAN_S: Final = 3600.0

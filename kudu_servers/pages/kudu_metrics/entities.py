@@ -4,7 +4,7 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from kudu_servers.pages.kudu_metrics.definitions import LEVELS, Definition, definition_of
-from kudu_storage.common.durations import Durations
+from kudu_storage._native.base import Durations
 from kudu_storage.errors import InvalidArgument
 
 

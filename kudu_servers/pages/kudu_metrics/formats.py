@@ -6,7 +6,7 @@ from typing import Any, Final
 from kudu_servers.pages.kudu_metrics.definitions import Definition
 from kudu_servers.pages.kudu_metrics.entities import Mean, Selected, Value
 from kudu_servers.pages.kudu_metrics.histograms import PER_SECOND, QUANTILES, estimates_s, quantiles_s
-from kudu_storage.common.durations import Durations
+from kudu_storage._native.base import Durations
 
 MASTER: Final = "kudu.master"
 TABLET_SERVER: Final = "kudu.tabletserver"

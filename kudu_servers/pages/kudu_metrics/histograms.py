@@ -8,7 +8,7 @@ from itertools import accumulate
 from math import ceil
 from typing import Final
 
-from kudu_storage.common.durations import BOUNDS_S, Durations
+from kudu_storage._native.base import BOUNDS_S, Durations
 
 # The JSON field of each quantile.
 QUANTILES: Final = {"min": 0, "percentile_75": 0.75, "percentile_95": 0.95, "percentile_99": 0.99,

@@ -13,7 +13,8 @@ from kudu_servers.tserver.scans.ports import Readable
 from kudu_servers.tserver.scans.projections import AskedColumns, asked_columns
 from kudu_servers.tserver.scans.refusals import bad_spec, invalid
 from kudu_servers.tserver.scans.selections import VALUE_BYTES, selection_of
-from kudu_storage.common.hybrid_clock import AHEAD_US_MAX, HybridClock
+from kudu_storage._native.base import HybridClock
+from kudu_storage.common.hybrid_time import AHEAD_US_MAX
 from kudu_storage.common.limits import KIB
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.protos import pb

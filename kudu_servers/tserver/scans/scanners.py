@@ -25,7 +25,7 @@ from kudu_servers.tserver.scans.options import ScanOptions
 from kudu_servers.tserver.scans.ports import Readable
 from kudu_servers.tserver.scans.refusals import READ_ERRORS, busy
 from kudu_servers.tserver.scans.workers import Workers
-from kudu_storage.common.durations import Durations
+from kudu_storage._native.base import Durations
 from kudu_storage.common.limits import MIB
 from kudu_storage.common.shortages import is_shortage
 from kudu_storage.errors import CorruptionError, KuduStorageError

@@ -37,8 +37,7 @@ from kudu_servers.tserver.scans.ports import Readable
 from kudu_servers.tserver.scans.refusals import READ_ERRORS, busy, invalid, refusing
 from kudu_servers.tserver.scans.scanners import FinishedScan, Outcome, Scanners, ServerScanner, expired
 from kudu_servers.tserver.scans.selections import key_of
-from kudu_storage.common.durations import Durations
-from kudu_storage.common.hybrid_clock import HybridClock
+from kudu_storage._native.base import Durations, HybridClock
 from kudu_storage.common.limits import KIB, MIB
 from kudu_storage.protos import message_class, pb
 from kudu_storage.rpc.services import Answer, CallRefused, Handler, Request, Response, parse_message

@@ -11,7 +11,7 @@ cdef struct RankedKey:
     const Slice* key
 
 
-cdef int _by_key(const void* one, const void* other) noexcept nogil:
+cdef int _by_ranked_key(const void* one, const void* other) noexcept nogil:
     cdef const RankedKey* a = <const RankedKey*> one
     cdef const RankedKey* b = <const RankedKey*> other
     if a.rank != b.rank:
@@ -61,7 +61,7 @@ cdef void _sort_ties(RankedKey* keys, size_t count) noexcept nogil:
     for end in range(1, count + 1):
         if end == count or keys[end].rank != keys[first].rank:
             if end - first > 1:
-                qsort(keys + first, end - first, sizeof(RankedKey), _by_key)
+                qsort(keys + first, end - first, sizeof(RankedKey), _by_ranked_key)
             first = end
 
 
@@ -79,7 +79,7 @@ cdef int order_keys(const Slice* keys, size_t count, uint32_t* order) noexcept n
     for i in range(count):
         ranked[i].rank, ranked[i].key = key_prefix(keys[i].data + shared, keys[i].size - shared), &keys[i]
     if count < RADIX_KEYS_MIN:
-        qsort(ranked, count, sizeof(RankedKey), _by_key)
+        qsort(ranked, count, sizeof(RankedKey), _by_ranked_key)
     else:
         ranked = _sort_by_rank(ranked, memory + count, count)
         _sort_ties(ranked, count)

@@ -113,7 +113,7 @@ cdef class RowStores:
     def __cinit__(self, stores=(), inherited=()):
         cdef RowStore store
         cdef Py_ssize_t i
-        self.keeps = sorted((s for s in stores if s.live.row_count), key=_first_key)
+        self.keeps = sorted((s for s in stores if s.live.row_count), key=_first_key_of_store)
         self.count = len(self.keeps)
         self.places = <StorePlace*> calloc(<size_t> self.count + 1, sizeof(StorePlace))
         self.ranges = <KeyRange*> calloc(<size_t> self.count + 1, sizeof(KeyRange))
@@ -165,5 +165,5 @@ cdef class RowStores:
         return self.count
 
 
-def _first_key(RowStore store not None):
+def _first_key_of_store(RowStore store not None):
     return store.finder.min_key, store.rowset_id

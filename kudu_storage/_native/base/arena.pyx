@@ -113,11 +113,11 @@ def recycle_chunks(size_bytes_max):
     kudu_add(&_recycled_count, count - kudu_load(&_recycled_count))
 
 
-def spare_bytes():
+def spare_chunk_bytes():
     return kudu_load(&_spare_count) << ARENA_CHUNK_SHIFT
 
 
-def grown_bytes():
+def arena_growth_bytes():
     return kudu_load(&_grown_bytes)
 
 

@@ -159,15 +159,15 @@ cdef void pool_give(void* buffer) noexcept nogil:
         leaving = next
 
 
-def kept_bytes():
+def kept_buffer_bytes():
     return _kept_bytes
 
 
-def limit_kept(size_t size_bytes):
+def limit_kept_buffers(size_t size_bytes):
     kudu_add(&_limit_bytes, <int64_t> min(size_bytes, KEPT_BYTES_MAX) - kudu_load(&_limit_bytes))
 
 
-def drop_all():
+def drop_kept_buffers():
     cdef int number
     cdef uint8_t* found
     for number in range(LISTS):

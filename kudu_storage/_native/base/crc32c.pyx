@@ -43,25 +43,25 @@ def crc32c(data, crc=0):
     return value
 
 
-def engine():
+def crc32c_engine():
     """Name of the engine in use."""
     return (<bytes> _chosen.name).decode("ascii")
 
 
-def engines():
+def crc32c_engines():
     """Names of all engines this CPU can run, fastest first."""
     return tuple([(<bytes> _engines[i].name).decode("ascii") for i in range(_engine_count)])
 
 
-def use_engine(str name):
-    """For tests and benchmarks: switch to the engine `name` (one of `engines()`); returns the previous one's name.
+def use_crc32c_engine(str name):
+    """For tests and benchmarks: switch to the engine `name` (one of `crc32c_engines()`); returns the previous one's name.
 
     Every native module checksums through the same choice. Not to be called while another thread computes a checksum.
     """
     global _chosen
-    before = engine()
+    before = crc32c_engine()
     for i in range(_engine_count):
         if (<bytes> _engines[i].name).decode("ascii") == name:
             _chosen = _engines[i]
             return before
-    raise InvalidArgument(f"no CRC engine {name!r} on this CPU; there are {', '.join(engines())}")
+    raise InvalidArgument(f"no CRC engine {name!r} on this CPU; there are {', '.join(crc32c_engines())}")

@@ -1,4 +1,4 @@
-"""Declares the timer wheel. See timer_wheel.pyi."""
+"""Declares the timer wheel. See the stub."""
 
 
 @cython.final

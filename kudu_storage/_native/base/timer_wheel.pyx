@@ -7,7 +7,7 @@ cdef double DEADLINE_MAX = 1e12     # later ones count as this, so that their ti
 @cython.boundscheck(True)
 @cython.nonecheck(True)
 cdef class TimerWheel:
-    """Expires keys at their deadlines. See timer_wheel.pyi."""
+    """Expires keys at their deadlines. See the stub."""
 
     def __init__(self, loop, time, double ticks_per_s, on_expired):
         self.loop, self.time, self.ticks_per_s, self.on_expired = loop, time, ticks_per_s, on_expired

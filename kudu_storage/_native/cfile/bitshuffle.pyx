@@ -497,22 +497,22 @@ def decode_bitshuffle(block, first=0, count=None):
         shuffled_free(&opened)
 
 
-def engine():
+def bitshuffle_engine():
     """Name of the engine in use."""
     return (<bytes> _chosen.name).decode("ascii")
 
 
-def engines():
+def bitshuffle_engines():
     """Names of all engines this CPU can run, fastest first."""
     return tuple([(<bytes> _engines[i].name).decode("ascii") for i in range(_engine_count)])
 
 
-def use_engine(str name):
+def use_bitshuffle_engine(str name):
     """For tests and benchmarks: switch to the engine `name`; returns the previous one's name. Not thread safe."""
     global _chosen
-    before = engine()
+    before = bitshuffle_engine()
     for i in range(_engine_count):
         if (<bytes> _engines[i].name).decode("ascii") == name:
             _chosen = _engines[i]
             return before
-    raise InvalidArgument(f"no bitshuffle engine {name!r} on this CPU; there are {', '.join(engines())}")
+    raise InvalidArgument(f"no bitshuffle engine {name!r} on this CPU; there are {', '.join(bitshuffle_engines())}")

@@ -271,7 +271,7 @@ cdef bytes stored_float(object schema, int64_t row, object value):
     return by_rules(schema, row, value)
 
 
-cdef int put_fixed(ColumnBuffers* column, int64_t row, object schema, object value) except -1:
+cdef int put_fixed_value(ColumnBuffers* column, int64_t row, object schema, object value) except -1:
     cdef bytes cell
     if schema.type.name == "FLOAT" or schema.type.name == "DOUBLE":
         cell = stored_float(schema, row, value)
@@ -281,7 +281,7 @@ cdef int put_fixed(ColumnBuffers* column, int64_t row, object schema, object val
     return 0
 
 
-cdef int put_cell(ColumnBuffers* column, int64_t row, object schema, object value) except -1:
+cdef int put_value(ColumnBuffers* column, int64_t row, object schema, object value) except -1:
     cdef bytes data
     if value is None:
         if column.validity == NULL:
@@ -289,7 +289,7 @@ cdef int put_cell(ColumnBuffers* column, int64_t row, object schema, object valu
         column.validity[row >> 3] &= <uint8_t> ~(1 << (row & 7))
         column.null_count += 1
     elif column.kind == KIND_FIXED:
-        put_fixed(column, row, schema, value)
+        put_fixed_value(column, row, schema, value)
     else:
         data = stored_bytes(schema, row, value)
         if block_append_bytes(column, <const uint8_t*> PyBytes_AS_STRING(data), <size_t> PyBytes_GET_SIZE(data)):
@@ -368,7 +368,7 @@ cdef class ColumnBlock:
             if len(values) != column_count:
                 raise InvalidArgument(f"row {row} has {len(values)} values for {column_count} columns")
             for i in range(column_count):
-                put_cell(&buffers.columns[i], row, columns[i], values[i])
+                put_value(&buffers.columns[i], row, columns[i], values[i])
         buffers.row_count = len(all_rows)
         return block
 
@@ -463,7 +463,6 @@ def restored(schema, int64_t row_count, columns):
 
 
 # Pickles have this name, and earlier releases that share a directory accept no other.
-restored.__module__ = "kudu_storage._native.columns.block"
 
 
 cdef int restore_column(ColumnBuffers* column, int64_t row_count, bytes validity, bytes cells,

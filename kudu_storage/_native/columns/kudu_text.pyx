@@ -115,7 +115,7 @@ cdef void print_real(ByteBuffer* out, double value, bint is_single) noexcept nog
     print_raw(out, text, <size_t> use_decimal_point(text, size))
 
 
-cdef void put_decimal(ByteBuffer* out, const uint8_t* cell, uint32_t width) noexcept nogil:
+cdef void put_unscaled_decimal(ByteBuffer* out, const uint8_t* cell, uint32_t width) noexcept nogil:
     """The number without its point, and its width. Of one above 64 bits Kudu prints three groups of digits, without the
     zeros in front of the second."""
     cdef uint8_t[NUMBER_BYTES_MAX] text
@@ -203,12 +203,12 @@ cdef void print_fixed(ByteBuffer* out, Form form, const ColumnBuffers* column, i
         memcpy(&real, cell, 8)
         print_real(out, real, False)
     elif form == FORM_DECIMAL:
-        put_decimal(out, cell, column.width)
+        put_unscaled_decimal(out, cell, column.width)
     else:
         put_calendar(out, form == FORM_TIME, integer_cell(column, row))
 
 
-cdef void put_row(ByteBuffer* out, const KuduTextPlan* plans, const BlockBuffers* block, int64_t row) noexcept nogil:
+cdef void put_row_text(ByteBuffer* out, const KuduTextPlan* plans, const BlockBuffers* block, int64_t row) noexcept nogil:
     cdef int32_t i
     cdef const ColumnBuffers* column
     if block.column_count == 0:
@@ -259,7 +259,7 @@ cdef class _KuduTextWriter:
         self.out.size = 0
         with nogil:
             while self.next_row < buffers.row_count and self.out.size < size_max and not self.out.failed:
-                put_row(&self.out, self.plans, buffers, self.next_row)
+                put_row_text(&self.out, self.plans, buffers, self.next_row)
                 self.next_row += 1
         if self.out.failed:
             raise MemoryError("not enough memory to write rows as text")

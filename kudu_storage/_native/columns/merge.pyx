@@ -25,7 +25,7 @@ cdef enum Step:
     STEP_MEMORY = 3
     STEP_TWICE = 4                      # two sources have the key of `wanted`
 
-cdef struct KeyColumn:
+cdef struct MergeKeyColumn:
     int32_t column
     bint last
 
@@ -91,7 +91,7 @@ cdef int _append_binary_key(ByteBuffer* keys, const uint8_t* value, size_t size,
     return 0
 
 
-cdef int _encode_keys(const BlockBuffers* block, const KeyColumn* columns, int32_t key_count, ByteBuffer* keys,
+cdef int _encode_keys(const BlockBuffers* block, const MergeKeyColumn* columns, int32_t key_count, ByteBuffer* keys,
                       ByteBuffer* ends) noexcept nogil:
     """Source of the encoding: schema/keys.py."""
     cdef int64_t row
@@ -311,7 +311,7 @@ cdef class BlockMerge:
     cdef readonly object schema         # of the blocks that come out
     cdef MergeSource* sources
     cdef int32_t source_count
-    cdef KeyColumn* keys
+    cdef MergeKeyColumn* keys
     cdef int32_t key_count
     cdef int32_t* picked                # columns that come out
     cdef int32_t picked_count
@@ -342,7 +342,7 @@ cdef class BlockMerge:
         if deleted_column and self.deleted not in chosen:
             chosen.append(self.deleted)
         self.schema = schema if len(chosen) == count else Schema(tuple(schema.columns[i] for i in chosen))
-        self.keys = <KeyColumn*> calloc(len(key_columns), sizeof(KeyColumn))
+        self.keys = <MergeKeyColumn*> calloc(len(key_columns), sizeof(MergeKeyColumn))
         self.picked = <int32_t*> calloc(len(chosen) + 1, sizeof(int32_t))
         self.sources = <MergeSource*> calloc(len(self.iterators) + 1, sizeof(MergeSource))
         self.losers = <Player*> calloc(len(self.iterators) + 1, sizeof(Player))
@@ -662,7 +662,7 @@ cdef Step _merge(BlockMerge self, BlockBuffers* out) noexcept nogil:
 def encoded_keys(ColumnBlock block not None, key_columns):
     """The encoded key of each row, for tests and for people."""
     cdef ByteBuffer keys, ends
-    cdef KeyColumn[64] columns
+    cdef MergeKeyColumn[64] columns
     cdef int32_t i
     cdef int status
     cdef const size_t* places

@@ -4,10 +4,6 @@
  T2  A test of a whole column and one of a single cell agree. Whole columns go without branches where cells have a width.
 """
 
-cdef extern from "<stdint.h>" nogil:
-    const int64_t INT64_MIN
-    const int64_t INT64_MAX
-
 cdef enum:
     WIDE_INTEGER_BYTES = 16
     LIST_SLOT_BITS = 17     # a bitmap of so many slots stays in the first-level cache

@@ -49,7 +49,7 @@ cdef inline void put(Out* out, uint8_t byte) noexcept nogil:
     out.size += 1
 
 
-cdef inline void put_bytes(Out* out, const void* data, size_t size) noexcept nogil:
+cdef inline void put_raw_bytes(Out* out, const void* data, size_t size) noexcept nogil:
     memcpy(out.data + out.size, data, size)
     out.size += size
 
@@ -74,7 +74,7 @@ cdef void put_escape(Out* out, uint8_t byte) noexcept nogil:
     if letter:
         put(out, letter)
         return
-    put_bytes(out, b"u00", 3)
+    put_raw_bytes(out, b"u00", 3)
     put(out, _HEX[byte >> 4])
     put(out, _HEX[byte & 15])
 
@@ -91,7 +91,7 @@ cdef int write_json_string(Out* out, const uint8_t* data, size_t size) noexcept 
         # Room for this run, one escape, and the closing quote.
         if reserve(out, at - first + 8):
             return -1
-        put_bytes(out, data + first, at - first)
+        put_raw_bytes(out, data + first, at - first)
         if at == size:
             break
         put_escape(out, data[at])
@@ -237,9 +237,9 @@ cdef inline bint is_present(const ColumnBuffers* column, int64_t row) noexcept n
 
 cdef inline void write_bool(Out* out, bint value) noexcept nogil:
     if value:
-        put_bytes(out, b"true", 4)
+        put_raw_bytes(out, b"true", 4)
     else:
-        put_bytes(out, b"false", 5)
+        put_raw_bytes(out, b"false", 5)
 
 
 cdef void write_binary_float(Out* out, const ColumnPlan* plan, const uint8_t* cell, bint json) noexcept nogil:
@@ -310,12 +310,12 @@ cdef int write_row(Out* out, const ColumnPlan* plans, const BlockBuffers* block,
         column = &block.columns[i]
         if reserve(out, plans[i].prefix_bytes + 4):
             return -1
-        put_bytes(out, plans[i].prefix, plans[i].prefix_bytes)
+        put_raw_bytes(out, plans[i].prefix, plans[i].prefix_bytes)
         if is_present(column, row):
             if write_cell(out, &plans[i], column, row, json):
                 return -1
         elif json:
-            put_bytes(out, b"null", 4)
+            put_raw_bytes(out, b"null", 4)
     if reserve(out, 3):
         return -1
     if json:
@@ -421,7 +421,7 @@ def jsonl_pieces(ColumnBlock block not None, piece_bytes, bint strings_as_binary
     return _pieces(block, True, piece_bytes, True, strings_as_binary)
 
 
-def csv(ColumnBlock block not None, bint header=False, bint raw_text=False):
+def csv_text(ColumnBlock block not None, bint header=False, bint raw_text=False):
     cdef bytes rows = (<_Writer> _Writer(block, False, raw_text)).rows(<size_t> -1)
     return csv_header(block.schema, raw_text) + rows if header else rows
 

@@ -8,7 +8,6 @@ cdef enum:
     # common/limits.py: CELL_BYTES_MAX and COLUMN_ID_MAX
     CELL_BYTES_MAX = 64 << 20
     COLUMN_ID_MAX = 0x7FFFFFFF
-    DATA_BYTES_MAX = 0x7FFFFFFF
 
 # What a delta file's cells are as a column.
 CELL_SCHEMA = Schema((ColumnSchema("delta", types.BY_NAME["BINARY"]),))

@@ -148,7 +148,7 @@ cdef class RowScan:
     def checksum(self):
         """(rows, sum of their checksums modulo 2**64) of all rows that are left, without building blocks of them.
 
-        The sum is that of kudu_storage._native.columns.row_checksum.checksum over the blocks.
+        The sum is that of kudu_storage._native.rows.checksum over the blocks.
         """
         cdef int64_t count = 0, some = 1
         cdef uint64_t total = 0

@@ -91,7 +91,7 @@ cdef class BaseRows:
         for i in range(self.layout.info.column_count):
             if self.raw[i] != NULL:
                 (<ColumnCursor> self.raw[i]).read(<uint64_t> self.next_row, <uint64_t> count, &block.columns[i], 0)
-            elif _fill_default(&self.layout.info.columns[i], &block.columns[i], count) < 0:
+            elif _fill_base_default(&self.layout.info.columns[i], &block.columns[i], count) < 0:
                 with gil:
                     raise MemoryError()
             binary_bytes += <int64_t> block.columns[i].data_bytes
@@ -105,7 +105,7 @@ cdef class BaseRows:
         return None if block == NULL else ColumnBlock.wrap(block, self.layout.schema)
 
 
-cdef int _fill_default(const ColumnLayout* info, ColumnBuffers* column, int64_t count) noexcept nogil:
+cdef int _fill_base_default(const ColumnLayout* info, ColumnBuffers* column, int64_t count) noexcept nogil:
     """Read default or NULL in all rows. 0, or -1: no memory."""
     cdef int64_t row
     if not info.has_read_default:

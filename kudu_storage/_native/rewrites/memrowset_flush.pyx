@@ -8,7 +8,7 @@ May not touch: files. One thread for each object.
 """
 
 cdef enum:
-    PREFETCH_ROWS = 4
+    FLUSH_PREFETCH_ROWS = 4
 
 cdef enum Outcome:
     ROW_KEPT = 1
@@ -113,7 +113,7 @@ cdef class FlushScan:
             raise MemoryError()
         try:
             with nogil:
-                status = _fill(self, block, keys, undo, redo, first_row, &live)
+                status = _fill_flushed(self, block, keys, undo, redo, first_row, &live)
         except BaseException:
             block_release(block)
             block_release(keys)
@@ -130,15 +130,15 @@ cdef class FlushScan:
         return rows_block, ColumnBlock.wrap(keys, CELL_SCHEMA), live
 
 
-cdef int _fill(FlushScan self, BlockBuffers* block, BlockBuffers* keys, DeltaCells undo, DeltaCells redo,
+cdef int _fill_flushed(FlushScan self, BlockBuffers* block, BlockBuffers* keys, DeltaCells undo, DeltaCells redo,
                uint32_t first_row, int64_t* live) except -8 nogil:
     cdef int outcome
     cdef size_t binary_bytes = 0
     if block_init_column(keys, 0, KIND_BINARY, 0, False) < 0:
         return ROW_NO_MEMORY
     while block.row_count < block.row_capacity and binary_bytes < BATCH_BINARY_BYTES and cursor_at_row(&self.cursor):
-        if self.cursor.slot + PREFETCH_ROWS < self.cursor.count:      # The cursor prefetches two lines of each row.
-            prefetch(arena_at(self.cursor.arena, self.cursor.rows[self.cursor.slot + PREFETCH_ROWS]) + 2 * CACHE_LINE_BYTES)
+        if self.cursor.slot + FLUSH_PREFETCH_ROWS < self.cursor.count:      # The cursor prefetches two lines of each row.
+            prefetch(arena_at(self.cursor.arena, self.cursor.rows[self.cursor.slot + FLUSH_PREFETCH_ROWS]) + 2 * CACHE_LINE_BYTES)
         outcome = _lead_forward(self, <RowHeader*> arena_at(self.cursor.arena, self.cursor.rows[self.cursor.slot]))
         if outcome < 0:
             return outcome

@@ -13,7 +13,7 @@ May not touch: files, but through column readers. One thread for each object.
 cdef enum:
     LEFT_OUT = 0xFFFFFFFF           # a place of a row that has none
 
-cdef enum Trouble:
+cdef enum MergeFault:
     FINE = 0
     NO_MEMORY = -1
     BAD_DELTA = -2
@@ -164,7 +164,7 @@ cdef inline bint _is_over(DeltaMerge deltas) noexcept nogil:
 
 
 cdef int _lead(RowSetSource self, Snapshot snapshot, DeltaFault* fault) except -8 nogil:
-    """The row in hand to the snapshot: Trouble."""
+    """The row in hand to the snapshot: MergeFault."""
     cdef const Delta* found
     cdef Delta delta
     begin_row(self.history, self.block, self.at)

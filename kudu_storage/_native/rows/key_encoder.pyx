@@ -1,7 +1,7 @@
 """Encodes primary keys from Python values for lookups: a fast version of schema/keys.py. The GIL serialises callers."""
 
 # Keys of these types have no fields, and need no Python code to find that out.
-cdef frozenset NAMELESS = frozenset({int, str, bytes, list, dict, date, datetime, Decimal})
+cdef frozenset NAMELESS = frozenset({int, str, bytes, list, dict, datetime.date, datetime.datetime, Decimal})
 
 
 cdef class KeyEncoder:

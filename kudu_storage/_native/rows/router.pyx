@@ -34,7 +34,6 @@ cdef struct Place:
 cdef enum:
     NOWHERE = -1                # no tablet of the router's has it
     SKIPPED = -2                # not among those asked for
-    SLICE_BYTES = 16
     # Slots for tablets by bucket; a table of more is refused. Kudu's masters stop far below.
     SLOTS_MAX = 1 << 24
 

@@ -8,36 +8,36 @@ cdef extern from "<malloc.h>" nogil:
     size_t malloc_usable_size(void* buffer)
 
 
-cdef inline size_t _size(const void* buffer) noexcept:
+cdef inline size_t _allocated_size(const void* buffer) noexcept:
     return malloc_usable_size(<void*> buffer)       # 0 for NULL
 
 
 cdef size_t _cached_bytes(CachedBlock* block) noexcept:
     if block == NULL or kudu_load(&block.references) > 1:
         return 0
-    return _size(block) + _cached_bytes(block.needs)
+    return _allocated_size(block) + _cached_bytes(block.needs)
 
 
 cdef size_t _cursor_bytes(ColumnCursor cursor) noexcept:
     if cursor is None:
         return 0
     return (_cached_bytes(cursor.block) + _cached_bytes(cursor.dictionary_block) + cursor.decoder.codes.capacity
-            + _size(cursor.decoder.shuffled.scratch) + _size(cursor.decoder.shuffled.starts)
-            + _size(cursor.decoder.plain.offsets) + cursor.decoder.prefix.value.capacity)
+            + _allocated_size(cursor.decoder.shuffled.scratch) + _allocated_size(cursor.decoder.shuffled.starts)
+            + _allocated_size(cursor.decoder.plain.offsets) + cursor.decoder.prefix.value.capacity)
 
 
 cdef size_t _block_bytes(const BlockBuffers* block) noexcept:
     cdef size_t total = 0
     cdef int32_t i
     for i in range(0 if block == NULL else block.column_count):
-        total += (_size(block.columns[i].validity) + _size(block.columns[i].values) + _size(block.columns[i].offsets)
-                  + _size(block.columns[i].data))
+        total += (_allocated_size(block.columns[i].validity) + _allocated_size(block.columns[i].values) + _allocated_size(block.columns[i].offsets)
+                  + _allocated_size(block.columns[i].data))
     return total
 
 
 cdef size_t _reader_bytes(RowSetReader reader) except? 0:
     cdef DeltaApplier applier = reader.applier
-    cdef size_t total = (_size(applier.flags) + _size(applier.counts) + applier.entries.capacity
+    cdef size_t total = (_allocated_size(applier.flags) + _allocated_size(applier.counts) + applier.entries.capacity
                          + applier.memory_deltas.capacity + applier.marks.capacity)
     cdef int32_t i
     for i in range(applier.layout.info.column_count):
@@ -51,7 +51,7 @@ def allocated_bytes(held):
         if isinstance(one, ColumnBlock):
             total += _block_bytes((<ColumnBlock> one).buffers)
         elif isinstance(one, DeltaRun):
-            total += _block_bytes((<DeltaRun> one).owner) + _size((<DeltaRun> one).deltas)
+            total += _block_bytes((<DeltaRun> one).owner) + _allocated_size((<DeltaRun> one).deltas)
         elif one is not None:
             total += _reader_bytes(one)
     return total

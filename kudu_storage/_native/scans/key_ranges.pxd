@@ -6,7 +6,7 @@ that starts at or below a key ends as soon as none that is left reaches so far.
 from libc.stddef cimport size_t
 from libc.stdint cimport uint8_t
 
-from kudu_storage._native.cfile._extension cimport compare_bytes
+from kudu_storage._native.stores cimport compare_bytes
 
 cdef struct KeyRange:
     const uint8_t* low          # first key; the maker of the ranges keeps the bytes

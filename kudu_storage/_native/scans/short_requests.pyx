@@ -11,7 +11,7 @@ One thread at a time.
 
 cdef enum:
     PREDICATES_MAX = 16
-    TABLET_ID_BYTES_MAX = 64
+    SHORT_TABLET_ID_BYTES_MAX = 64
     REQUEST_BYTES_MAX = 64 << 10        # bounds the scratch space
 
 # A field's number and wire type, as protobuf combines them.
@@ -73,7 +73,7 @@ cdef bint _parse_request(Cursor cursor, ShortRequest* asked, ByteBuffer* setting
             asked.batch_bytes = <int64_t> field.value
         elif not (tag == SCAN_CLOSE or tag == SCAN_QUERY_ID or (tag == SCAN_CALL_SEQ_ID and not field.value)):
             return False
-    return asked.tablet_id.data != NULL and asked.tablet_id.size <= TABLET_ID_BYTES_MAX and not settings.failed
+    return asked.tablet_id.data != NULL and asked.tablet_id.size <= SHORT_TABLET_ID_BYTES_MAX and not settings.failed
 
 
 cdef bint _parse_scan(Cursor cursor, ShortRequest* asked, ByteBuffer* settings) noexcept:
@@ -255,7 +255,7 @@ cdef class ShortPlan:
 
 
 # -- responses ---------------------------------------------------------------------------------------------------------
-cdef inline void _put_number(ByteBuffer* out, uint32_t number, uint64_t value) noexcept:
+cdef inline void _append_number(ByteBuffer* out, uint32_t number, uint64_t value) noexcept:
     buffer_append_byte(out, <uint8_t> (number << 3))
     buffer_append_varint(out, value)
 
@@ -339,14 +339,14 @@ cdef class ShortScans:
         cdef Py_ssize_t row_count = encoded[0], size_bytes = 0
         cdef list sidecars = []
         self.clear()
-        _put_number(&self.outer, RESPONSE_HAS_MORE >> 3, False)
+        _append_number(&self.outer, RESPONSE_HAS_MORE >> 3, False)
         if plan.is_columnar:
             for parts in <list?> encoded[1]:
                 _add_sidecars(<tuple?> parts, 0, sidecars, &self.inner)
                 _put_message(&self.middle, COLUMNAR_COLUMN, &self.inner)
-            _put_number(&self.middle, 2, <uint64_t> row_count)
+            _append_number(&self.middle, 2, <uint64_t> row_count)
         else:
-            _put_number(&self.middle, 1, <uint64_t> row_count)
+            _append_number(&self.middle, 1, <uint64_t> row_count)
             _add_sidecars(encoded, 1, sidecars, &self.middle)
         _put_message(&self.outer, RESPONSE_COLUMNAR if plan.is_columnar else RESPONSE_ROWWISE, &self.middle)
         _put_metrics(&self.middle, hit_bytes, miss_bytes, began_s - received_s, loop_time(self.time) - received_s)
@@ -368,7 +368,7 @@ cdef int _add_sidecars(tuple parts, Py_ssize_t first, list sidecars, ByteBuffer*
     cdef Py_ssize_t at
     for at in range(first, len(parts)):
         if parts[at] is not None:
-            _put_number(out, <uint32_t> at + 1, <uint64_t> len(sidecars))
+            _append_number(out, <uint32_t> at + 1, <uint64_t> len(sidecars))
             sidecars.append(parts[at])
     return 0
 
@@ -380,4 +380,4 @@ cdef void _put_metrics(ByteBuffer* out, uint64_t hit_bytes, uint64_t miss_bytes,
                                <uint64_t> (total_s * 1e9), 0, 0]
     cdef uint32_t at
     for at in range(7):
-        _put_number(out, at + 1, values[at])
+        _append_number(out, at + 1, values[at])

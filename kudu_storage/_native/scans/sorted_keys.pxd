@@ -2,7 +2,7 @@
 from libc.stddef cimport size_t
 from libc.stdint cimport uint8_t, uint64_t
 
-from kudu_storage._native.cfile._extension cimport compare_bytes
+from kudu_storage._native.stores cimport compare_bytes
 from kudu_storage._native.encoding.cursor cimport Slice
 
 cdef struct SortedKeys:

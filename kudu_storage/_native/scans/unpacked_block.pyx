@@ -122,14 +122,14 @@ cdef CachedBlock* _unpack(ColumnCursor cursor, BlockPointer pointer) except? NUL
     if coded:
         cached_block_retain(cursor.dictionary_block)
         block.needs = cursor.dictionary_block
-    if _fill(cursor, <UnpackedBlock*> block.data, values, strings, coded):
+    if _fill_unpacked(cursor, <UnpackedBlock*> block.data, values, strings, coded):
         cached_block_release(block)
         cursor._refuse()
         return NULL
     return block
 
 
-cdef int _fill(ColumnCursor cursor, UnpackedBlock* out, size_t values, size_t strings, bint coded) noexcept nogil:
+cdef int _fill_unpacked(ColumnCursor cursor, UnpackedBlock* out, size_t values, size_t strings, bint coded) noexcept nogil:
     """0, or -1 with the decoder's `why`."""
     cdef BlockDecoder* decoder = &cursor.decoder
     cdef uint64_t rows = decoder.row_count

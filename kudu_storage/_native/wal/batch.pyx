@@ -174,7 +174,7 @@ cdef Batch* _take_all() noexcept nogil:
     return all
 
 
-def kept_bytes():
+def kept_batch_bytes():
     """Bytes kept for batches to come, of all logs together."""
     pthread_mutex_lock(&KEPT.mutex)
     try:
@@ -183,7 +183,7 @@ def kept_bytes():
         pthread_mutex_unlock(&KEPT.mutex)
 
 
-def drop_all():
+def drop_kept_batches():
     """Free all that is kept."""
     pthread_mutex_lock(&KEPT.mutex)
     cdef Batch* kept = _take_all()

@@ -704,7 +704,7 @@ cdef void _wait_for_page(LogCore* core, uint32_t seen, bint is_reading, int64_t 
 
 
 cdef bint core_keep(LogCore* core, int64_t until_us) noexcept nogil:
-    """This, core_adopt() and core_fail_queue() are for a shared log, and are documented in shared_writer.pyi."""
+    """This, core_adopt() and core_fail_queue() are for a shared log, and are documented in the stub."""
     cdef uint32_t seen
     cdef bint is_needed
     pthread_mutex_lock(&core.mutex)

@@ -1,4 +1,4 @@
-"""The log entry objects that read() and get() return. See entries.pyi.
+"""The log entry objects that read() and get() return. See the stub.
 
 An entry begins as a reference into its owner: a batch of the cache, or a chunk of a segment. If the program keeps it, and
 the owner is mostly other entries, it gets a copy of its payload instead (`_detach`).

@@ -180,10 +180,6 @@ def _copied_entry(bytes payload not None, term, index, timestamp, op_type, is_us
     return make_entry(payload, 0, &found)
 
 
-# Pickles have this name, and earlier releases that share a directory accept no other.
-_copied_entry.__module__ = "kudu_storage._native.wal.entries"
-
-
 cdef inline void _fill_entry(Entry entry, object owner, size_t owner_bytes, const Found* found) noexcept:
     if entry.owner is not owner:
         entry.owner = owner
@@ -225,7 +221,7 @@ cdef object _malformed():
 @cython.final
 @cython.no_gc_clear             # __dealloc__ needs the entries
 cdef class EntryIterator:
-    """Iterates over a range of log entries. See entries.pyi."""
+    """Iterates over a range of log entries. See the stub."""
 
     cdef object source
     cdef Truncations truncations            # of the source: what was cut off or replaced; None: nothing ever is
@@ -382,7 +378,7 @@ cdef class EntryIterator:
 @cython.final
 @cython.no_gc
 cdef class PayloadBlock:
-    """The payloads of consecutive entries in one buffer. See entries.pyi."""
+    """The payloads of consecutive entries in one buffer. See the stub."""
 
     cdef readonly int64_t first_index
     cdef readonly bytes data

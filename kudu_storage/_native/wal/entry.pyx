@@ -201,7 +201,7 @@ cdef struct Counts:
 
 
 cdef class EntryTally:
-    """Counts of everything added so far. See entry.pyi."""
+    """Counts of everything added so far. See the stub."""
 
     cdef Counts counts
     cdef int64_t single_count

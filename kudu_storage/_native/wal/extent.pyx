@@ -78,7 +78,7 @@ cdef class ExtentChunk(BatchChunk):
 @cython.final
 @cython.no_gc                   # lookup.pyx ends the cycle through `home`
 cdef class Extent:
-    """See extent.pyi."""
+    """See the stub."""
     cdef readonly object segment    # a wal.reader.Segment without its descriptor
     cdef readonly int64_t first
     cdef readonly int64_t last

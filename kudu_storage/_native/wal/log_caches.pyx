@@ -19,7 +19,7 @@ cdef class CacheShare:
 
 @cython.final
 cdef class LogCaches:
-    """See log_caches.pyi."""
+    """See the stub."""
     cdef public object bytes_max
     cdef readonly size_t used_bytes
     cdef dict shares            # by log

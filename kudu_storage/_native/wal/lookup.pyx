@@ -82,7 +82,7 @@ after_fork_in_child(_close_inherited_extents)
 
 @cython.no_gc_clear
 cdef class LogLookup:
-    """See lookup.pyi."""
+    """See the stub."""
 
     cdef public LogWriter writer
     cdef readonly Truncations truncations
@@ -328,7 +328,7 @@ cdef struct Wanted:
 
 @cython.final
 cdef class Source:
-    """See lookup.pyi."""
+    """See the stub."""
 
     cdef LogLookup lookup
     cdef object view                    # refers to the log, which stays open while it is read

@@ -1,4 +1,4 @@
-"""Summarizes the operations of a batch for a replica, without running Python for each. See operations.pyi.
+"""Summarizes the operations of a batch for a replica, without running Python for each. See the stub.
 
 Batches are serialised LogEntryBatchPB, as the log's cache has them. May not touch: files, locks. Holds the GIL: what it reads is
 in memory, and little.

@@ -7,7 +7,7 @@ May not touch: files, other segments. Invariant:
 
 
 cdef class CutFinder:
-    """See replaced.pyi."""
+    """See the stub."""
 
     cdef readonly list cuts
     cdef int64_t last_index

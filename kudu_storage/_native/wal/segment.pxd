@@ -33,7 +33,7 @@ cdef struct Stop:
     int os_error                # errno of STOP_IO
 
 cdef class SegmentScanner:
-    """Reads the entries of one segment, in chunks. See segment.pyi."""
+    """Reads the entries of one segment, in chunks. See the stub."""
     cdef readonly int fd
     cdef AesKey key
     cdef readonly int64_t offset        # first byte not consumed by a returned batch

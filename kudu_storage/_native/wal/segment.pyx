@@ -277,7 +277,7 @@ cdef int _append_ref(BatchChunk chunk, int64_t file_offset, size_t data_offset, 
 
 
 cdef class SegmentScanner:
-    """Reads the entries of one segment from `first_offset` on; see the module's text and segment.pyi."""
+    """Reads the entries of one segment from `first_offset` on; see the module's text and the stub."""
 
     def __cinit__(self, int fd, *, int64_t first_offset, int64_t end_offset, int64_t file_size, int codec=CODEC_NONE,
                   bint v1=False, bint closed=False, FileCipher cipher=None):

@@ -157,7 +157,7 @@ cdef size_t _encode_again(const Batch* batch, const Ids* ids, uint8_t* out) noex
 cdef bint _compress_shared(Batch* batch, int codec) noexcept with gil:
     cdef bytes packed
     try:
-        packed = _codec.compress(
+        packed = compress(
             PyBytes_FromStringAndSize(<const char*> batch.bytes + ENTRY_HEADER_BYTES, batch.body_bytes), codec)
         if len(packed) > ENTRY_BATCH_BYTES_MAX:
             return False

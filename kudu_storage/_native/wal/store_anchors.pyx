@@ -43,7 +43,7 @@ cdef inline uint64_t _hash(int64_t memrowset, int64_t rowset, int64_t delta_stor
 
 
 cdef class StoreAnchors:
-    """Collects the stores that a log's COMMITs refer to. See store_anchors.pyi."""
+    """Collects the stores that a log's COMMITs refer to. See the stub."""
 
     cdef AnchoredOp* ring
     cdef uint64_t ring_mask

@@ -2,7 +2,7 @@
 
 
 cdef class Span:
-    """Consecutive indexes of one term. See summary.pyi."""
+    """Consecutive indexes of one term. See the stub."""
 
     cdef readonly int64_t term, first, last, start, end
     cdef readonly bytearray digests
@@ -19,7 +19,7 @@ cdef Span _extended(list spans, const LogEntry* entry, int64_t start, int64_t en
 
 
 cdef class Summary:
-    """The operations and COMMITs of consecutive batches. See summary.pyi."""
+    """The operations and COMMITs of consecutive batches. See the stub."""
 
     cdef readonly list operations, commits, alterations
     cdef readonly int64_t end, entries

@@ -590,7 +590,7 @@ cdef class LogWriter:
                                advice="wait for an earlier append, or use a larger queue")
 
     cdef int _compress(self, Batch* batch) except -1:
-        cdef bytes packed = _codec.compress(
+        cdef bytes packed = compress(
             PyBytes_FromStringAndSize(<const char*> batch.bytes + ENTRY_HEADER_BYTES, batch.body_bytes), self.core.codec)
         if <size_t> len(packed) > BATCH_BYTES_MAX:
             raise _too_large(len(packed), BATCH_BYTES_MAX)
@@ -1020,7 +1020,8 @@ cdef class LogWriter:
             "queued_bytes": queued, "bytes_written": bytes_written, "groups": groups,
             "syncs": kudu_load(&self.core.syncs if self.core.sharing.page == NULL else &self.core.sharing.page.sync_count),
             "batches_written": batches, "no_space_count": no_space, "cache_bytes": cache_bytes,
-            "cache_bytes_max": cache_bytes_max, "kept_bytes": kept_bytes(), "cache_hits": hits, "cache_misses": misses,
+            "cache_bytes_max": cache_bytes_max, "kept_bytes": kept_batch_bytes(), "cache_hits": hits,
+            "cache_misses": misses,
             "poisoned": poisoned,
             # Segments that were made before they were needed, and whether there is one.
             "segments_made_ahead": rolls_ahead, "segment_ahead": is_ahead,

@@ -7,7 +7,7 @@ import secrets
 import stat
 from pathlib import Path
 
-from kudu_storage._native.base.disk import Disk
+from kudu_storage._native.base import Disk
 from kudu_storage.common import arguments
 from kudu_storage.errors import DiskError, NotFound
 from kudu_storage.fs.files.layout import BACKUPS

@@ -17,7 +17,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from kudu_storage._native.base.disk import Disk
+from kudu_storage._native.base import Disk
 from kudu_storage.archive.stored.files import PACKS, Repository, read
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import BadChecksum, BadFormat, CorruptionError

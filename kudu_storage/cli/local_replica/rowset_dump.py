@@ -5,11 +5,9 @@ tools/tool_action_local_replica.cc.
 """
 from collections.abc import Iterator, Sequence
 
-from kudu_storage._native.columns.merge import encoded_keys
-from kudu_storage._native.deltas.apply import DeltaApplier
-from kudu_storage._native.rows.layout import RowLayout
-from kudu_storage._native.rows.mvcc import Snapshot
-from kudu_storage._native.scans.rowset import RowSetReader
+from kudu_storage._native.rows import RowLayout, Snapshot, encoded_keys
+from kudu_storage._native.stores import DeltaApplier
+from kudu_storage._native.tablet import RowSetReader
 from kudu_storage.schema.cell_text import debug_text, row_text
 from kudu_storage.schema.schema import ColumnSchema, Schema
 from kudu_storage.tablet.stores.delta_files import DeltaWindow

@@ -8,7 +8,7 @@ from kudu_storage.cli.online.connection import Connection, with_connection, with
 from kudu_storage.cli.online.failure_report import reporting_changes
 from kudu_storage.cli.online.scan_options import ScanOptions, column_names, with_scan_options
 from kudu_storage.cli.units import Bytes
-lazy from kudu_storage._native.columns.block import ColumnBlock
+lazy from kudu_storage._native.rows import ColumnBlock
 lazy from kudu_storage.admin.advice import Command, Step
 lazy from kudu_storage.admin.load import Load, Loaded, make_load_table, write_load
 lazy from kudu_storage.admin.table_reader import Wanted, read, reading_of

@@ -9,7 +9,7 @@ from kudu_storage.cli.online.command import OnlineGroup
 from kudu_storage.cli.online.connection import TABLET_SERVER_ADDRESS, Connection, with_connection, with_tablet_server
 from kudu_storage.cli.output import ByteExactOutput
 from kudu_storage.cli.unsafe import announce, with_dry_run
-lazy from kudu_storage._native.columns.kudu_text import kudu_text_pieces
+lazy from kudu_storage._native.rows import kudu_text_pieces
 lazy from kudu_storage.admin.remote_replicas import TOMBSTONED, Prepared, RemoteReplicas, data_state_of, state_of
 lazy from kudu_storage.cli.progress import StatusLine
 lazy from kudu_storage.cli.table import human_bytes

@@ -3,8 +3,7 @@ import sys
 import time
 from typing import Final
 
-lazy from kudu_storage._native.columns.block import ColumnBlock
-lazy from kudu_storage._native.columns.kudu_text import kudu_text_pieces
+lazy from kudu_storage._native.rows import ColumnBlock, kudu_text_pieces
 lazy from kudu_storage.admin.table_reader import TableReading, TabletRead, read
 lazy from kudu_storage.cli.online.command import status_text
 lazy from kudu_storage.cli.online.connection import Connected

@@ -11,8 +11,7 @@ from kudu_storage.cli.online.connection import Connection, Masters, with_connect
 from kudu_storage.cli.online.scan_options import ScanOptions, with_scan_options
 from kudu_storage.cli.online.table_backup import with_backup_keys
 from kudu_storage.cli.units import Bytes
-lazy from kudu_storage._native.columns.arrow import ArrowStream
-lazy from kudu_storage._native.columns.block import ColumnBlock
+lazy from kudu_storage._native.rows import ArrowStream, ColumnBlock
 lazy from kudu_storage.admin.table_copy import CopySettings, table_for_copy, throttled
 lazy from kudu_storage.admin.table_reader import TableReading, read
 lazy from kudu_storage.backup.encryption import Keys

@@ -7,7 +7,7 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Any, Final
 
-from kudu_storage._native.columns.block import ColumnBlock, restored
+from kudu_storage._native.rows import ColumnBlock, restored
 from kudu_storage.process.extras import import_pyarrow
 from kudu_storage.query.sql_text import quote
 from kudu_storage.schema.schema import ColumnSchema, Schema

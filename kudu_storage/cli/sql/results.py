@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from typing import Any, BinaryIO, cast
 
-from kudu_storage._native.columns.text import jsonl
+from kudu_storage._native.rows import jsonl
 from kudu_storage.cli.row_files import RowFile
 from kudu_storage.cli.row_output import write_batches, write_rows
 from kudu_storage.cli.sql.result_blocks import batches_of, blocks_of, is_number

@@ -16,11 +16,7 @@ from collections.abc import Iterable, Sequence
 from functools import partial
 from typing import Any, Final
 
-from kudu_storage._native.rows.key_encoder import KeyEncoder
-from kudu_storage._native.rows.layout import RowLayout
-from kudu_storage._native.rows.request import RowBatch
-from kudu_storage._native.rows.router import RoutedRows
-from kudu_storage._native.rows.wanted_keys import RowLookup, WantedKeys
+from kudu_storage._native.rows import KeyEncoder, RoutedRows, RowBatch, RowLayout, RowLookup, WantedKeys
 from kudu_storage.client.cluster.attempts import Attempt
 from kudu_storage.client.cluster.consistency import ReadLevel
 from kudu_storage.client.cluster.deadlines import Deadline

@@ -15,9 +15,7 @@ from dataclasses import replace
 from itertools import takewhile
 from typing import Final
 
-from kudu_storage._native.columns.block import ColumnBlock
-from kudu_storage._native.columns.filter import BlockFilter
-from kudu_storage._native.columns.merge import BlockMerge
+from kudu_storage._native.rows import BlockFilter, BlockMerge, ColumnBlock
 from kudu_storage.client.cluster.table_scan import OPENING_MAX, TableScan, in_key_order
 from kudu_storage.client.cluster.tables import TableInfo
 from kudu_storage.client.cluster.tablet_scan import BATCH_BYTES, ScanSpec, TabletScan, scan_closed

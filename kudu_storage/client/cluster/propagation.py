@@ -9,8 +9,7 @@ from collections.abc import Awaitable, Callable
 from typing import Final
 
 from kudu_storage.client.cluster import statuses
-from kudu_storage.common.hybrid_clock import AHEAD_US_MAX
-from kudu_storage.common.hybrid_time import to_micros
+from kudu_storage.common.hybrid_time import AHEAD_US_MAX, to_micros
 from kudu_storage.errors import ClusterError, RpcError
 from kudu_storage.protos import pb
 lazy from kudu_storage.client.cluster.tablets import Tablet, TabletServer

@@ -8,7 +8,7 @@ Runs on the event loop.
 import asyncio
 from typing import Final
 
-from kudu_storage._native.columns.block import ColumnBlock
+from kudu_storage._native.rows import ColumnBlock
 from kudu_storage.client.cluster.consistency import ReadLevel
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.merged_scan import MergedScan

@@ -4,7 +4,7 @@ import socket
 from collections.abc import Sequence
 from typing import Any, Final
 
-from kudu_storage._native.rows.request import RowBatch
+from kudu_storage._native.rows import RowBatch
 from kudu_storage.client.cluster.addresses import Address
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.leader_search import LeaderChecks

@@ -21,7 +21,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Any, Final
 
-from kudu_storage._native.columns.block import ColumnBlock
+from kudu_storage._native.rows import ColumnBlock
 from kudu_storage.background.tasks import shielded, start_task
 from kudu_storage.client.cluster.attempts import PATIENCE_S
 from kudu_storage.client.cluster.consistency import ASK_FOR_LESS, ReadLevel

@@ -3,7 +3,7 @@ from dataclasses import dataclass, field
 from functools import cached_property, lru_cache
 from typing import Final
 
-from kudu_storage._native.rows.request import RowBatch
+from kudu_storage._native.rows import RowBatch
 from kudu_storage.protos import pb
 from kudu_storage.schema.builder import without_column_ids
 from kudu_storage.schema.partition import PartitionSchema

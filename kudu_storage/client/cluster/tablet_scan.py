@@ -29,10 +29,7 @@ from dataclasses import dataclass, replace
 from functools import lru_cache
 from typing import Any, Final, NamedTuple
 
-from kudu_storage._native.columns.block import ColumnBlock
-from kudu_storage._native.columns.filter import BlockFilter
-from kudu_storage._native.columns.kudu_columnar import decode_columnar
-from kudu_storage._native.columns.kudu_rowwise import decode_rowwise
+from kudu_storage._native.rows import BlockFilter, ColumnBlock, decode_columnar, decode_rowwise
 from kudu_storage.background.tasks import start_task
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.attempts import PATIENCE_S, Attempt, has_missed_alteration, leads_no_more

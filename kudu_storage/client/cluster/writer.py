@@ -16,9 +16,8 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
-from kudu_storage._native.encoding.fields import bytes_field, field_prefix
-from kudu_storage._native.rows.request import RowBatch
-from kudu_storage._native.rows.router import RoutedRows
+from kudu_storage._native.base import bytes_field, field_prefix
+from kudu_storage._native.rows import RoutedRows, RowBatch
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.attempts import Attempt, call_leader, has_missed_alteration, leads_no_more, response_of
 from kudu_storage.client.cluster.deadlines import Deadline

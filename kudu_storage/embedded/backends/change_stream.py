@@ -8,9 +8,8 @@ import weakref
 from collections.abc import Callable, Iterator
 from typing import Final
 
-from kudu_storage._native.base.uninterrupted import uninterrupted
-from kudu_storage._native.columns.block import ColumnBlock
-from kudu_storage._native.rows.mvcc import Snapshot
+from kudu_storage._native.base import uninterrupted
+from kudu_storage._native.rows import ColumnBlock, Snapshot
 from kudu_storage.background.threads import sleep
 from kudu_storage.changes.iterator import IDLE_CHECKPOINT_S, ChangeStream, positive_seconds
 from kudu_storage.changes.rounds import Layout, Round, Rounds, diff_schema

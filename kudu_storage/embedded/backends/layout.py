@@ -7,7 +7,7 @@ import contextlib
 import os
 from collections.abc import Iterator, Sequence
 
-from kudu_storage._native.base.disk import Disk
+from kudu_storage._native.base import Disk
 from kudu_storage.common import hybrid_time
 from kudu_storage.common.arguments import text
 from kudu_storage.common.opid import OpId

@@ -2,7 +2,7 @@
 from collections.abc import Callable
 from typing import Any
 
-from kudu_storage._native.base.uninterrupted import finalizer, interruptible, uninterrupted
+from kudu_storage._native.base import finalizer, interruptible, uninterrupted
 from kudu_storage.embedded.backends.base import Staging, WritableTabletBackend
 from kudu_storage.embedded.backends.log_sink import WalSink
 from kudu_storage.embedded.backends.options import (

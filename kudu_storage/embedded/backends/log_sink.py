@@ -12,10 +12,8 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Final, Protocol, cast
 
-from kudu_storage._native.base.disk import Disk
-from kudu_storage._native.base.step_lock import StepLock
-from kudu_storage._native.base.uninterrupted import uninterrupted
-from kudu_storage._native.rows.request import RowBatch
+from kudu_storage._native.base import Disk, StepLock, uninterrupted
+from kudu_storage._native.rows import RowBatch
 from kudu_storage.background.threads import IdleTimer
 from kudu_storage.errors import BadFormat, KuduStorageError, LogBackpressure, LogPoisoned, NoSpace, Unsupported
 from kudu_storage.fs.consensus_metadata import ConsensusMetadata, read_consensus_metadata, write_consensus_metadata

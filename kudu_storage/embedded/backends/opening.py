@@ -15,9 +15,8 @@ from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
 
-from kudu_storage._native.base.disk import Disk
-from kudu_storage._native.base.uninterrupted import uninterrupted
-from kudu_storage._native.cfile.block_cache import BlockCache
+from kudu_storage._native.base import Disk, uninterrupted
+from kudu_storage._native.stores import BlockCache
 from kudu_storage.background.deferred_logging import get_logger
 from kudu_storage.common.arguments import seconds
 from kudu_storage.common.times import Duration

@@ -9,9 +9,7 @@ from collections.abc import Iterator, Sequence
 from itertools import pairwise
 from typing import Final
 
-from kudu_storage._native.columns.merge import BlockMerge
-from kudu_storage._native.rows.layout import RowLayout
-from kudu_storage._native.rows.mvcc import Snapshot
+from kudu_storage._native.rows import BlockMerge, RowLayout, Snapshot
 from kudu_storage.errors import Contradiction
 from kudu_storage.schema.keys import encode_key
 from kudu_storage.schema.schema import Schema

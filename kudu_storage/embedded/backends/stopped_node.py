@@ -2,7 +2,7 @@
 import contextlib
 from pathlib import Path
 
-from kudu_storage._native.cfile.block_cache import BlockCache
+from kudu_storage._native.stores import BlockCache
 from kudu_storage.common.disk_errors import disk_errors
 from kudu_storage.common.shell import command
 from kudu_storage.embedded.backends.catalog_rows import TABLE_ENTRY, catalog_entries, is_live

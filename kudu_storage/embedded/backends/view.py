@@ -20,11 +20,10 @@ from functools import partial
 from pathlib import Path
 from typing import Any, NoReturn
 
-from kudu_storage._native.applying.targets import LiveRows, RowStore
-from kudu_storage._native.base.step_lock import StepLock
-from kudu_storage._native.base.uninterrupted import uninterrupted
-from kudu_storage._native.cfile.block_cache import BlockCache
-from kudu_storage._native.rows.mvcc import Snapshot
+from kudu_storage._native.base import StepLock, uninterrupted
+from kudu_storage._native.rows import Snapshot
+from kudu_storage._native.stores import BlockCache
+from kudu_storage._native.tablet import LiveRows, RowStore
 from kudu_storage.common.opid import AppliedPoint, OpId
 from kudu_storage.common.times import Duration
 from kudu_storage.embedded.backends.reading import InProcessBackend

@@ -10,8 +10,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
-from kudu_storage._native.base.disk import Disk
-from kudu_storage._native.base.uninterrupted import uninterrupted
+from kudu_storage._native.base import Disk, uninterrupted
 from kudu_storage.common.backup_results import BackupResult, Progress
 from kudu_storage.embedded.backup.containers import BackupContainers
 from kudu_storage.embedded.backup.pinned_tablet import PinnedTablet, SuperblockWatch, pinned_tablet

@@ -2,7 +2,7 @@
 from collections.abc import Mapping, Sequence
 from typing import Final
 
-from kudu_storage._native.cfile.block_cache import BlockCache
+from kudu_storage._native.stores import BlockCache
 from kudu_storage.common.limits import MIB
 from kudu_storage.embedded.backends.view import SharedBlocks, take_rows
 from kudu_storage.embedded.backup.pinned_tablet import PinnedTablet

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Final
 lazy import ctypes
 
-from kudu_storage._native.base.step_lock import StepLock
+from kudu_storage._native.base import StepLock
 from kudu_storage.common import retention_clock
 from kudu_storage.common.retention_clock import STORE_INTERVAL_S, RetentionClock
 from kudu_storage.errors import NoSpace

@@ -6,7 +6,7 @@ import _thread
 from collections.abc import Iterator
 from typing import Any
 
-from kudu_storage._native.rows.request import RowBatch
+from kudu_storage._native.rows import RowBatch
 from kudu_storage.common.hybrid_time import to_micros
 from kudu_storage.embedded.expiry.clock import ExpiryClock
 from kudu_storage.embedded.expiry.ttl import older_than

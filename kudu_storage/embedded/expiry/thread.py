@@ -5,7 +5,7 @@ The maintenance manager's thread cannot run them: like any writer, a pass may ha
 import weakref
 from typing import Final
 
-from kudu_storage._native.base.step_lock import Gate
+from kudu_storage._native.base import Gate
 from kudu_storage.background.deferred_logging import get_logger
 from kudu_storage.background.threads import Thread, current_thread
 from kudu_storage.errors import KuduStorageError, LogClosed, TabletClosed

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
-from kudu_storage._native.base.disk import Disk
+from kudu_storage._native.base import Disk
 from kudu_storage.common.disk_errors import disk_errors
 from kudu_storage.embedded.repair.request import Request
 from kudu_storage.embedded.repair.roots import key_steps, root_steps

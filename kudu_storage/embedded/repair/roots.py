@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
 
-from kudu_storage._native.base.disk import Disk
+from kudu_storage._native.base import Disk
 from kudu_storage.common.disk_errors import is_loss
 from kudu_storage.embedded.repair.request import Request
 from kudu_storage.embedded.repair.states import readable, root_verdict

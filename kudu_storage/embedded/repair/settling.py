@@ -1,7 +1,7 @@
 """Makes a tablet consistent whose rowsets have later writes than its log, or which has given up rows."""
 from contextlib import closing
 
-from kudu_storage._native.base.disk import Disk
+from kudu_storage._native.base import Disk
 from kudu_storage.common.hybrid_time import now
 from kudu_storage.embedded.backends.local import LocalTabletBackend
 from kudu_storage.embedded.backends.opening import open_local

@@ -14,8 +14,8 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from kudu_storage._native.base.disk import Disk
-from kudu_storage._native.cfile.block_cache import BlockCache
+from kudu_storage._native.base import Disk
+from kudu_storage._native.stores import BlockCache
 from kudu_storage.common.disk_errors import is_loss
 from kudu_storage.common.limits import MIB
 from kudu_storage.common.opid import OpId

@@ -4,7 +4,7 @@ from collections.abc import Callable
 from typing import Any, Protocol
 lazy import asyncio
 
-from kudu_storage._native.base.step_lock import Gate
+from kudu_storage._native.base import Gate
 from kudu_storage.embedded.shared.waits import AwaitedPeer, WaitWatch
 
 

@@ -3,10 +3,10 @@ import time
 from collections.abc import Callable
 from typing import Final
 
+from kudu_storage._native.tablet import message
 from kudu_storage.background.threads import new_lock, sleep
 from kudu_storage.common.backoff import doubled_s
 from kudu_storage.embedded.shared import sockets
-from kudu_storage.embedded.shared._wire import message
 from kudu_storage.embedded.shared.connection import UnixConnection
 from kudu_storage.embedded.shared.messages import ERROR, PROTOCOL_VERSION, REQUEST, RESULT, decode, encode
 from kudu_storage.embedded.shared.owner import DirectoryOwner, is_listening

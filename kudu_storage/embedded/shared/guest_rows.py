@@ -3,9 +3,7 @@ import contextlib
 from collections.abc import Callable
 from typing import NamedTuple
 
-from kudu_storage._native.rows.key_encoder import KeyEncoder
-from kudu_storage._native.rows.layout import RowLayout
-from kudu_storage._native.rows.request import RowBatch
+from kudu_storage._native.rows import KeyEncoder, RowBatch, RowLayout
 from kudu_storage.embedded.shared.link import OwnerLink
 from kudu_storage.embedded.shared.messages import encode
 from kudu_storage.embedded.shared.tablet_service import TabletService

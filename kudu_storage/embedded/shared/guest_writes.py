@@ -6,8 +6,8 @@ import itertools
 from collections.abc import Generator
 from typing import Any
 
-from kudu_storage._native.applying.commit_writer import FailedRow
-from kudu_storage._native.rows.request import RowBatch
+from kudu_storage._native.rows import RowBatch
+from kudu_storage._native.tablet import FailedRow
 from kudu_storage.embedded.shared.call import GuestCall
 from kudu_storage.embedded.shared.guest_rows import GuestRows
 from kudu_storage.errors import (

@@ -5,8 +5,7 @@ from collections import deque
 from collections.abc import AsyncIterator, Iterator
 from typing import Any, Final, Protocol, Self
 
-from kudu_storage._native.wal.entries import Entry
-from kudu_storage._native.wal.writer import seconds_of
+from kudu_storage._native.wal import Entry, seconds_of
 from kudu_storage.common.pacer import Pacer
 from kudu_storage.common.time_limits import limited
 from kudu_storage.common.times import Duration

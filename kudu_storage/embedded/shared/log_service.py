@@ -2,7 +2,7 @@
 import contextlib
 from typing import Any, Final
 
-from kudu_storage._native.wal.entries import Entry, EntryIterator
+from kudu_storage._native.wal import Entry, EntryIterator
 from kudu_storage.embedded.shared.service import AfterLog, Aside, GuestRequest, OwnerService
 from kudu_storage.errors import (
     Collected,

@@ -1,9 +1,9 @@
 """Reads from a write's COMMIT which of its rows were rejected, for a writer that has missed the response."""
 from typing import Any
 
-from kudu_storage._native.applying.commit_writer import FailedRow
-from kudu_storage._native.rows.request import RowBatch
-from kudu_storage._native.wal.entry import parse_batch
+from kudu_storage._native.rows import RowBatch
+from kudu_storage._native.tablet import FailedRow
+from kudu_storage._native.wal import parse_batch
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import BadFormat
 from kudu_storage.protos import pb

@@ -1,4 +1,4 @@
-"""The messages between a guest and its owner, which _wire.pyx frames. Pure.
+"""The messages between a guest and its owner, which _native/guests/wire.pyx frames. Pure.
 
     0 body's size in bytes | 8 request id | 16 kind | 17 body
 
@@ -13,7 +13,7 @@ import struct
 from collections.abc import Callable
 from typing import Any, Final
 
-from kudu_storage.embedded.shared._wire import is_plain_pickle, plain_pickle
+from kudu_storage._native.tablet import is_plain_pickle, plain_pickle
 from kudu_storage.errors import Unsupported
 
 # Two releases can share a directory if they have the same number. Raise it when a message or a pickled class changes.
@@ -33,9 +33,9 @@ _VALUES_BY_MODULE: Final = {
     "collections": "deque",
     "datetime": "date datetime timedelta timezone",
     "decimal": "Decimal",
-    "kudu_storage._native.applying.commit_writer": "FailedRow",
-    "kudu_storage._native.columns.block": "restored",
-    "kudu_storage._native.wal.entries": "_copied_entry",
+    "kudu_storage._native.tablet": "FailedRow",
+    "kudu_storage._native.rows": "restored",
+    "kudu_storage._native.wal": "_copied_entry",
     "kudu_storage.changes.checkpoints": "Checkpoint Position",
     "kudu_storage.changes.events": "Deleted RangeAdded RangeDropped SchemaChanged Upserted",
     "kudu_storage.changes.rounds": "Rounds",

@@ -20,7 +20,7 @@ import time
 from collections import Counter
 from typing import Any, Final
 
-from kudu_storage._native.base.lock_file import LockFile
+from kudu_storage._native.base import LockFile
 from kudu_storage.background.deferred_logging import get_logger
 from kudu_storage.background.threads import sleep, start_thread
 from kudu_storage.embedded.shared import sockets

@@ -12,9 +12,8 @@ import time
 from collections.abc import Callable, Sized
 from typing import Final
 
-from kudu_storage._native.base.step_lock import Gate, may_yield
-from kudu_storage._native.base.uninterrupted import uninterrupted
-from kudu_storage.embedded.shared._wire import exchange
+from kudu_storage._native.base import Gate, may_yield, uninterrupted
+from kudu_storage._native.tablet import exchange
 from kudu_storage.embedded.shared.call import GuestCall
 from kudu_storage.embedded.shared.connection import UnixConnection
 from kudu_storage.errors import OutcomeUnknown

@@ -3,8 +3,8 @@ import os
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, ClassVar, Self
 
+from kudu_storage._native.tablet import message
 from kudu_storage.common.structs import struct
-from kudu_storage.embedded.shared._wire import message
 from kudu_storage.embedded.shared.connection import Announce, UnixConnection
 from kudu_storage.embedded.shared.messages import ANNOUNCEMENT, FAILURE, encode
 from kudu_storage.errors import InvalidArgument, LogClosed, OutcomeUnknown, RequestWithdrawn, TabletClosed

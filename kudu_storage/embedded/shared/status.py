@@ -6,8 +6,8 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from kudu_storage._native.tablet import message
 from kudu_storage.embedded.shared import sockets
-from kudu_storage.embedded.shared._wire import message
 from kudu_storage.embedded.shared.connection import UnixConnection
 from kudu_storage.embedded.shared.messages import REQUEST, RESULT, decode, encode
 from kudu_storage.fs.files.layout import OWNER_LOCK_NAME, OWNER_SOCKET_NAME

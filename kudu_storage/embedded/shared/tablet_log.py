@@ -5,8 +5,7 @@ import time
 from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
-from kudu_storage._native.wal.entries import Entry
-from kudu_storage._native.wal.writer import seconds_of
+from kudu_storage._native.wal import Entry, seconds_of
 from kudu_storage.common.opid import OpId
 from kudu_storage.common.sizes import parse_bytes, whole_number
 from kudu_storage.common.times import Duration

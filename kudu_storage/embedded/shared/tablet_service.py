@@ -6,9 +6,8 @@ from collections.abc import Callable, Iterable, Iterator
 from dataclasses import replace
 from typing import Any, Final, Self
 
-from kudu_storage._native.applying.commit_writer import FailedRow
-from kudu_storage._native.columns.block import ColumnBlock
-from kudu_storage._native.rows.request import RowBatch
+from kudu_storage._native.rows import ColumnBlock, RowBatch
+from kudu_storage._native.tablet import FailedRow, message
 from kudu_storage.background.openings import wait_for_cancelled_openings
 from kudu_storage.changes.rounds import Rounds
 from kudu_storage.common.limits import MIB
@@ -21,7 +20,6 @@ from kudu_storage.embedded.backends.options import check_options
 from kudu_storage.embedded.backends.which_tablet import choose, find
 from kudu_storage.embedded.expiry import passes  # noqa: F401  # A takeover at exit or in a thread must not import.
 from kudu_storage.embedded.expiry.ttl import Ttl
-from kudu_storage.embedded.shared._wire import message
 from kudu_storage.embedded.shared.connection import UnixConnection
 from kudu_storage.embedded.shared.log_service import LogService
 from kudu_storage.embedded.shared.logged_failures import logged_failures

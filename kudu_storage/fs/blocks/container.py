@@ -29,7 +29,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import field
 from typing import Any, Final
 
-from kudu_storage._native.base.step_lock import StepLock
+from kudu_storage._native.base import Disk, StepLock
 from kudu_storage.common.structs import struct
 from kudu_storage.errors import DiskError, InternalError, KuduStorageError
 from kudu_storage.fs.blocks.directories import DataDirectory
@@ -38,7 +38,6 @@ from kudu_storage.fs.files.encryption import FileCipher, apply_cipher, content_o
 from kudu_storage.fs.files.pb_container import container_bytes
 from kudu_storage.fs.files.replacement import replacing
 from kudu_storage.fs.files.write_throttle import PacedFile
-lazy from kudu_storage._native.base.disk import Disk
 
 DATA_SUFFIX: Final = ".data"
 METADATA_SUFFIX: Final = ".metadata"

@@ -19,7 +19,7 @@ import time
 from collections.abc import Iterator
 from dataclasses import field
 
-from kudu_storage._native.base.disk import Disk
+from kudu_storage._native.base import Disk
 from kudu_storage.common.structs import struct
 from kudu_storage.errors import BadFormat, CorruptionError, DirectoryFailed, KuduStorageError, MissingKey
 from kudu_storage.fs.blocks.container import DATA_SUFFIX, METADATA_SUFFIX, Container

@@ -22,8 +22,7 @@ from dataclasses import field
 from pathlib import Path
 from typing import Any, Final
 
-from kudu_storage._native.base.disk import Disk
-from kudu_storage._native.base.lock_file import LockFile
+from kudu_storage._native.base import Disk, LockFile
 from kudu_storage.common import structs
 from kudu_storage.common.linux import F_OFD_SETLK
 from kudu_storage.common.shortages import is_shortage

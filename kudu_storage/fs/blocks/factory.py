@@ -5,8 +5,7 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 lazy import logging
 
-from kudu_storage._native.base.cipher import MAGIC
-from kudu_storage._native.base.disk import Disk
+from kudu_storage._native.base import MAGIC, Disk
 from kudu_storage.fs.blocks.directories import LOG, open_directories
 from kudu_storage.fs.blocks.options import BlockOptions
 from kudu_storage.fs.files.layout import WALS

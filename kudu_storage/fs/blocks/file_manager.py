@@ -15,8 +15,7 @@ import os
 import random
 from collections.abc import Buffer, Iterable, Iterator, Sequence
 
-from kudu_storage._native.base.step_lock import StepLock
-from kudu_storage._native.base.uninterrupted import uninterrupted
+from kudu_storage._native.base import StepLock, uninterrupted
 from kudu_storage.errors import (
     DirectoryFailed,
     DiskError,

@@ -25,9 +25,7 @@ from collections.abc import Buffer, Iterable, Sequence
 from typing import Final
 from uuid import uuid4
 
-from kudu_storage._native.base.disk import Disk
-from kudu_storage._native.base.step_lock import StepLock, may_yield
-from kudu_storage._native.base.uninterrupted import uninterrupted
+from kudu_storage._native.base import Disk, StepLock, may_yield, uninterrupted
 from kudu_storage.errors import (
     CorruptionError,
     DirectoryFailed,

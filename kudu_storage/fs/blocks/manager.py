@@ -15,7 +15,7 @@ from collections.abc import Buffer, Callable, Iterable, Sequence
 from types import TracebackType
 from typing import Any, Literal, Protocol, Self
 
-from kudu_storage._native.base.uninterrupted import finalizer
+from kudu_storage._native.base import finalizer
 from kudu_storage.errors import InvalidArgument, KuduStorageError, Truncated
 from kudu_storage.fs.blocks.block_ids import block_name
 from kudu_storage.fs.files.encryption import FileCipher, read_at

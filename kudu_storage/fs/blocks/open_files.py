@@ -2,7 +2,7 @@
 import os
 from collections import OrderedDict
 
-from kudu_storage._native.base.uninterrupted import finalizer
+from kudu_storage._native.base import finalizer
 from kudu_storage.common.structs import struct
 from kudu_storage.fs.files.encryption import HEADER_BYTES, FileCipher
 from kudu_storage.fs.files.server_keys import DirectoryKey

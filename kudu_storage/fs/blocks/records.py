@@ -16,7 +16,7 @@ from typing import Any, Final
 
 lazy from google.protobuf.message import DecodeError
 
-from kudu_storage._native.base.crc32c import crc32c
+from kudu_storage._native.base import crc32c
 from kudu_storage.common import structs
 from kudu_storage.common.limits import PB_RECORD_BYTES_MAX
 from kudu_storage.errors import BadChecksum, BadFormat, CorruptionError, Truncated

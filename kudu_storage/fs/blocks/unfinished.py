@@ -18,10 +18,7 @@ import os
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final
 
-from kudu_storage._native.base.crc32c import crc32c
-from kudu_storage._native.base.disk import Disk
-from kudu_storage._native.base.step_lock import StepLock
-from kudu_storage._native.base.uninterrupted import uninterrupted
+from kudu_storage._native.base import Disk, StepLock, crc32c, uninterrupted
 from kudu_storage.common.structs import struct
 from kudu_storage.errors import DiskError, KuduStorageError
 from kudu_storage.fs.blocks.directories import DataDirectory

@@ -10,7 +10,7 @@ import zlib
 from collections.abc import Callable
 from typing import Any, Final
 
-from kudu_storage._native.base.disk import Disk
+from kudu_storage._native.base import Disk
 from kudu_storage.errors import BadChecksum, BadFormat, NewerVersion
 from kudu_storage.fs.files import kinds
 from kudu_storage.fs.files.encryption import plaintext_of

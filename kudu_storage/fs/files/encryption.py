@@ -9,7 +9,7 @@ write fails.
 import os
 from typing import Final
 
-from kudu_storage._native.base.cipher import HEADER_BYTES, MAGIC, FileCipher
+from kudu_storage._native.base import HEADER_BYTES, MAGIC, FileCipher
 from kudu_storage.errors import MissingKey
 from kudu_storage.fs.files.server_keys import DirectoryKey, key_for_writing, keys_for_reading
 

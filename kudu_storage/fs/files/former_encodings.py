@@ -6,7 +6,7 @@ import json
 from collections.abc import Callable
 from typing import Any, Final
 
-from kudu_storage._native.base.crc32c import crc32c
+from kudu_storage._native.base import crc32c
 from kudu_storage.fs.files import kinds
 from kudu_storage.fs.files.pb_container import parse_container
 from kudu_storage.fs.files.pb_records import parse_message

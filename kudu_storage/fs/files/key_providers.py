@@ -3,7 +3,7 @@ import os
 from dataclasses import field
 from typing import Final, NamedTuple, Protocol
 
-from kudu_storage._native.base.cipher import unwrap_key, wrap_key
+from kudu_storage._native.base import unwrap_key, wrap_key
 from kudu_storage.common.structs import struct
 from kudu_storage.errors import InvalidArgument, WrongType
 

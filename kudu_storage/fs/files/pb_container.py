@@ -26,8 +26,7 @@ lazy from google.protobuf.descriptor_pool import DescriptorPool
 lazy from google.protobuf.message import Message
 lazy from google.protobuf.message_factory import GetMessageClass
 
-from kudu_storage._native.base.crc32c import crc32c
-from kudu_storage._native.base.disk import Disk
+from kudu_storage._native.base import Disk, crc32c
 from kudu_storage.common.limits import PB_RECORD_BYTES_MAX
 from kudu_storage.errors import BadFormat, CorruptionError, InvalidArgument, LimitExceeded, NotFound, Truncated
 from kudu_storage.fs.files.encryption import cipher_of, content_offset, decrypted

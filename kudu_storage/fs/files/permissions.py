@@ -10,7 +10,7 @@ import stat
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from kudu_storage._native.base.disk import Disk
+from kudu_storage._native.base import Disk
 from kudu_storage.errors import DiskError
 from kudu_storage.fs.files.rights import Rights, is_open_to_others
 

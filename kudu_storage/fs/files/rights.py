@@ -5,7 +5,7 @@ import stat
 import struct
 from typing import Final, NamedTuple, Self
 
-from kudu_storage._native.base.inheriting_disk import InheritingDisk
+from kudu_storage._native.base import InheritingDisk
 from kudu_storage.common.linux import O_PATH
 
 _ACL: Final = "system.posix_acl_access"

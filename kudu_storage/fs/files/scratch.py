@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
-from kudu_storage._native.base.lock_file import LockFile
+from kudu_storage._native.base import LockFile
 from kudu_storage.process.temporary_files import temporary_root
 
 _PREFIX: Final = "kudu-storage.scratch."

@@ -15,7 +15,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from kudu_storage._native.base.cipher import HEADER_BYTES, ServerKey
+from kudu_storage._native.base import HEADER_BYTES, ServerKey
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import (
     BadFormat,

@@ -17,8 +17,7 @@ import time
 from collections.abc import Callable
 from typing import Final
 
-from kudu_storage._native.base.cipher import FileCipher
-from kudu_storage._native.base.disk import Disk
+from kudu_storage._native.base import Disk, FileCipher
 from kudu_storage.background import threads
 from kudu_storage.common.limits import KIB, MIB
 

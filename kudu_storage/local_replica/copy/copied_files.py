@@ -17,7 +17,7 @@ import os
 from collections.abc import Iterable, Sequence
 from typing import Any, Final, Protocol
 
-from kudu_storage._native.base.disk import Disk
+from kudu_storage._native.base import Disk
 from kudu_storage.common.limits import CONTAINER_BYTES_MAX, MIB
 from kudu_storage.common.tablet_files import FileId, FileKind
 from kudu_storage.errors import (

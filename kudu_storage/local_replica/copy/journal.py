@@ -16,8 +16,7 @@ import struct
 from collections.abc import Iterable
 from typing import Final, NamedTuple
 
-from kudu_storage._native.base.crc32c import crc32c
-from kudu_storage._native.base.disk import Disk
+from kudu_storage._native.base import Disk, crc32c
 from kudu_storage.fs.files.layout import TEMPORARY_INFIX
 from kudu_storage.fs.files.presence import read_if_present
 from kudu_storage.fs.files.replacement import replace_file

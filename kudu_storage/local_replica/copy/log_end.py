@@ -1,7 +1,7 @@
 """Where the log of a replica ends whose files may be set aside, so that its peers can be asked. Does blocking I/O."""
 from typing import Any, Final, NamedTuple
 
-from kudu_storage._native.base.disk import Disk
+from kudu_storage._native.base import Disk
 from kudu_storage.fs.files import kinds
 from kudu_storage.fs.files.checked_json import load_record, replace_record
 from kudu_storage.wal.fill.acknowledged import evidence_of, last_acknowledged

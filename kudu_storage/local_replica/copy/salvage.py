@@ -13,7 +13,7 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Final
 
-from kudu_storage._native.base.disk import Disk
+from kudu_storage._native.base import Disk
 from kudu_storage.common.limits import MIB
 from kudu_storage.common.shell import command
 from kudu_storage.common.shortages import is_shortage

@@ -2,7 +2,7 @@
 import contextlib
 from collections.abc import Iterator
 
-from kudu_storage._native.base.disk import Disk
+from kudu_storage._native.base import Disk
 from kudu_storage.protos import pb
 from kudu_storage.replay.log.generation import Generation, generation_file
 from kudu_storage.tablet.stores.rows import TabletRows

@@ -9,9 +9,7 @@ The file (wal/number_file.py) is hidden, so neither Kudu's servers nor wal/reade
 import os
 from typing import Final
 
-from kudu_storage._native.base.disk import Disk
-from kudu_storage._native.base.step_lock import StepLock
-from kudu_storage._native.base.uninterrupted import uninterrupted
+from kudu_storage._native.base import Disk, StepLock, uninterrupted
 from kudu_storage.common.hybrid_time import from_micros
 from kudu_storage.fs.files import kinds
 from kudu_storage.wal.number_file import NumberFile

@@ -3,9 +3,9 @@ import os
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 
-from kudu_storage._native.applying.logged_writes import LoggedWrites
+from kudu_storage._native.base import system_us
+from kudu_storage._native.tablet import LoggedWrites
 from kudu_storage.background.deferred_logging import get_logger
-from kudu_storage.common.hybrid_clock import system_us
 from kudu_storage.common.hybrid_time import to_micros
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import Unsupported

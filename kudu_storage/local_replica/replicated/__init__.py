@@ -2,12 +2,9 @@
 
 kudu_servers.tablet_replica is the other half, and imports the native parts from here.
 """
-from kudu_storage._native.applying.log_follower import Applied
-from kudu_storage._native.applying.proposals import Proposal, append_proposals
-from kudu_storage._native.applying.write_results import STALE, request_key, timestamp_of
-from kudu_storage._native.cfile.block_cache import BlockCache
-from kudu_storage._native.cfile.reader import MeteredBlockCache, bytes_read
-from kudu_storage._native.rows.layout import Projection
+from kudu_storage._native.rows import Projection
+from kudu_storage._native.stores import BlockCache, MeteredBlockCache, bytes_read
+from kudu_storage._native.tablet import STALE, Applied, Proposal, append_proposals, request_key, timestamp_of
 
 __all__ = ["STALE", "Applied", "BlockCache", "MeteredBlockCache", "Projection", "Proposal", "append_proposals",
            "bytes_read", "request_key", "timestamp_of"]

@@ -8,11 +8,10 @@ from typing import Final, NamedTuple
 
 from google.protobuf.message import DecodeError
 
-from kudu_storage._native.applying.proposals import Proposal, WriteCheck
-from kudu_storage._native.rows.layout import Projection, RowLayout
+from kudu_storage._native.rows import Projection, RowLayout
+from kudu_storage._native.tablet import AdmissionBase, Proposal, WriteCheck
 from kudu_storage.common.limits import KIB, MIB, RPC_FRAME_BYTES_MAX, SEGMENT_HEADER_BYTES_MAX
 from kudu_storage.errors import BadFormat, Contradiction, KuduStorageError
-from kudu_storage.local_replica.replicated._admission import AdmissionBase
 from kudu_storage.protos import missing_fields, pb
 from kudu_storage.schema.cell_text import column_text
 from kudu_storage.schema.partition import Partition, PartitionSchema

@@ -1,6 +1,6 @@
 """Applies the committed operations of a replica's log to its rows in order, and queues their COMMITs.
 
-P1  No Python runs for a batch that is in the log cache (_log_applier.pyx). Rows are applied without the GIL.
+P1  No Python runs for a batch that is in the log cache (log_applier.pyx). Rows are applied without the GIL.
 P2  A schema change waits for flushes and compactions, and then flushes the in-memory rows, because a follower cannot
     choose a moment at which its MemRowSet is empty.
 P3  A late write (log_follower.F4) waits in the same way. A flush treats everything below the newest timestamp as
@@ -11,13 +11,10 @@ Not thread-safe. After an error, nothing more may be applied.
 import threading
 from typing import Any, Final
 
-from kudu_storage._native.applying.log_follower import Applied, LogFollower
-from kudu_storage._native.applying.logged_writes import LoggedWrites
-from kudu_storage._native.applying.write_results import WriteResults
-from kudu_storage._native.wal.operations import look
+from kudu_storage._native.tablet import Applied, LogApplierBase, LogFollower, LoggedWrites, WriteResults
+from kudu_storage._native.wal import look
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import Collected
-from kudu_storage.local_replica.replicated._log_applier import LogApplierBase
 from kudu_storage.local_replica.replicated.log_retention import KeptLog
 from kudu_storage.protos import pb
 from kudu_storage.tablet.maintenance.operations import Maintenance

@@ -15,8 +15,8 @@ import threading
 from collections.abc import Iterable, Sequence
 from typing import Final
 
-from kudu_storage._native.applying.write_results import WriteResults
-from kudu_storage._native.base.disk import Disk
+from kudu_storage._native.base import Disk
+from kudu_storage._native.tablet import WriteResults
 from kudu_storage.errors import NoSpace, TabletFailed
 from kudu_storage.fs.files.layout import segment_name
 from kudu_storage.local_replica.replicated.log_start import write_log_start

@@ -4,7 +4,7 @@ Segments are removed one by one. A crash in between could leave a log that begin
 columns in its first header, and cannot be replayed. So a hidden file first records where the log is to begin, and the
 next start finishes the GC. The file stays valid as long as the directory exists.
 """
-from kudu_storage._native.base.disk import Disk
+from kudu_storage._native.base import Disk
 from kudu_storage.fs.files.checked_json import load_record, replace_record
 from kudu_storage.fs.files.kinds import LOG_START
 from kudu_storage.wal.manifest import record_start

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from kudu_storage._native.base.disk import Disk
+from kudu_storage._native.base import Disk
 from kudu_storage.errors import CorruptionError, KuduStorageError, MissingSegment, NoSuchBlock, NotFound
 from kudu_storage.fs.blocks import BlockManager
 from kudu_storage.fs.files.layout import WALS, segment_sequence

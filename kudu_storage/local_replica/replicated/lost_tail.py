@@ -4,7 +4,7 @@ The log itself shows this only at the first restart, because recovery closes its
 """
 import contextlib
 
-from kudu_storage._native.base.disk import Disk
+from kudu_storage._native.base import Disk
 from kudu_storage.errors import KuduStorageError, NoSpace
 from kudu_storage.wal.log import Log
 from kudu_storage.wal.loss_record import read_losses, record_losses

@@ -9,11 +9,10 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
-from kudu_storage._native.applying.write_results import ResultScan, WriteResults
-from kudu_storage._native.base.disk import Disk
-from kudu_storage._native.cfile.block_cache import BlockCache
-from kudu_storage._native.wal.operations import look
-from kudu_storage._native.wal.segment import BatchChunk
+from kudu_storage._native.base import Disk
+from kudu_storage._native.stores import BlockCache
+from kudu_storage._native.tablet import ResultScan, WriteResults
+from kudu_storage._native.wal import BatchChunk, look
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import DiskError, InternalError, MissingSegment, NoSpace
 from kudu_storage.fs.blocks import BlockManager

@@ -7,8 +7,8 @@ import errno
 import logging
 from typing import Final
 
-from kudu_storage._native.applying.write_results import WriteResults
-from kudu_storage._native.base.disk import Disk
+from kudu_storage._native.base import Disk
+from kudu_storage._native.tablet import WriteResults
 from kudu_storage.errors import LimitExceeded, NotFound
 from kudu_storage.fs.files import kinds
 from kudu_storage.fs.files.pb_container import container_bytes, read_single

@@ -6,11 +6,9 @@ import contextlib
 from collections.abc import Callable, Mapping
 from typing import Any, Final
 
-from kudu_storage._native.base.disk import Disk
-from kudu_storage._native.cfile.block_cache import BlockCache
-from kudu_storage._native.memrowset.row_scan import RowScan
-from kudu_storage._native.rows.layout import RowLayout
-from kudu_storage.common.hybrid_clock import system_us
+from kudu_storage._native.base import Disk, system_us
+from kudu_storage._native.rows import RowLayout
+from kudu_storage._native.stores import BlockCache, RowScan
 from kudu_storage.common.tablet_files import WRITE_RESULTS
 from kudu_storage.errors import KuduStorageError
 from kudu_storage.fs.consensus_metadata import read_consensus_metadata

@@ -13,8 +13,8 @@ from typing import Any, Final
 
 lazy from pyarrow import compute
 
-from kudu_storage._native.columns.arrow_numbers import OUT_OF_RANGE, converted_cells
-from kudu_storage._native.row_files.cells import CELL_FAULTS, parsed_cells
+from kudu_storage._native.row_files import CELL_FAULTS, parsed_cells
+from kudu_storage._native.rows import OUT_OF_RANGE, converted_cells
 from kudu_storage.errors import InvalidArgument, WrongType
 from kudu_storage.process.extras import import_duckdb, import_pyarrow
 from kudu_storage.query.dml.uuids import uuid_texts

@@ -3,11 +3,11 @@
 Whatever stops it becomes a Problem. An exception means a bug or an unreadable disk.
 """
 
-from kudu_storage._native.rows.layout import RowLayout
-from kudu_storage._native.wal.segment import BatchChunk
+from kudu_storage._native.rows import RowLayout
+from kudu_storage._native.tablet import ALTER, CLIENT_SCHEMA, DONE, PROBLEM, RELOAD, TRANSACTION, Replayer
+from kudu_storage._native.wal import BatchChunk
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import BadFormat, InternalError, KuduStorageError, MissingOperations
-from kudu_storage.replay.log._replayer import ALTER, CLIENT_SCHEMA, DONE, PROBLEM, RELOAD, TRANSACTION, Replayer
 from kudu_storage.replay.log.found import FoundLog
 from kudu_storage.replay.log.operation_types import WRITE_OP
 from kudu_storage.replay.log.problems import ProblemFacts, replay_problem

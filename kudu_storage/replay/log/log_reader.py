@@ -6,8 +6,8 @@ GIL, and pass chunks of about 1 MiB through a short queue, so memory is bounded 
 from collections.abc import Callable, Iterator
 from typing import NamedTuple
 
-from kudu_storage._native.base.uninterrupted import interruptible
-from kudu_storage._native.wal.segment import BatchChunk
+from kudu_storage._native.base import interruptible
+from kudu_storage._native.wal import BatchChunk
 from kudu_storage.common.structs import struct
 from kudu_storage.replay.log.driver import ReplayDriver
 from kudu_storage.replay.log.found import FoundLog

@@ -4,7 +4,7 @@ from typing import Final, TypedDict
 from kudu_storage.common.opid import OpId
 from kudu_storage.wal.report import Problem
 
-# code of _replayer.pyx -> (kind of the error class that stands for it, words)
+# code of replayer.pyx -> (kind of the error class that stands for it, words)
 _WORDS: Final = {
     "gap": ("missing_operations", "operations before it are missing: the index jumps"),
     "below_applied": ("contradiction", "its index was already committed"),

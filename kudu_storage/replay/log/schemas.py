@@ -4,7 +4,7 @@ from typing import Any, NamedTuple
 
 lazy from google.protobuf.message import DecodeError
 
-from kudu_storage._native.rows.layout import Projection, RowLayout
+from kudu_storage._native.rows import Projection, RowLayout
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import BadFormat, KuduStorageError, SchemaUntrusted
 from kudu_storage.fs.superblock import Superblock

@@ -9,8 +9,8 @@ import time
 from collections.abc import Iterator
 from typing import Any
 
-from kudu_storage._native.base.arena import drop_spare_chunks, make_spare_chunks
-from kudu_storage._native.wal.segment import BatchChunk, SegmentScanner
+from kudu_storage._native.base import drop_spare_chunks, make_spare_chunks
+from kudu_storage._native.wal import BatchChunk, SegmentScanner
 from kudu_storage.common.structs import struct
 from kudu_storage.errors import DiskError
 from kudu_storage.process.unpatched import original

@@ -11,7 +11,7 @@ from collections import defaultdict
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from kudu_storage._native.rows.layout import RowLayout
+from kudu_storage._native.rows import RowLayout
 from kudu_storage.errors import BadFormat, Contradiction
 from kudu_storage.protos import pb
 

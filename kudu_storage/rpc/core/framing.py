@@ -9,7 +9,7 @@ F1  A length is compared with its limit before memory is allocated for it, and m
 F2  Parsed frames are memoryviews of the receive buffer, which is reused only when no view is left. So they stay valid,
     but each keeps its entire buffer alive: copy a small one to keep it.
 F3  Encoding copies no message above COPY_BYTES_MAX. It returns a list of buffers to be written in order.
-F4  _native/messages/rpc_frames splits and assembles frames, and parses headers in their canonical encoding. The code
+F4  rpc_frames.pyx splits and assembles frames, and parses headers in their canonical encoding. The code
     here parses any other header with protobuf, and words the errors.
 F5  Any input results in frames or in BadFrame, never in another exception.
 """
@@ -19,8 +19,12 @@ from typing import Final, NamedTuple
 
 from google.protobuf.message import DecodeError
 
-from kudu_storage._native.encoding.fields import bytes_field
-from kudu_storage._native.messages.rpc_frames import (
+from kudu_storage._native.base import bytes_field
+from kudu_storage.common.limits import RPC_SIDECARS_MAX
+from kudu_storage.common.varint import encode_varint as _plain_varint
+from kudu_storage.errors import BadFrame, FrameTooLarge, InvalidArgument
+from kudu_storage.protos import pb
+from kudu_storage.rpc.core._native import (
     COPY_BYTES_MAX,
     Frame,
     FrameReader,
@@ -29,19 +33,12 @@ from kudu_storage._native.messages.rpc_frames import (
     encode_response,
     size_bytes,
 )
-from kudu_storage.common.limits import RPC_SIDECARS_MAX
-from kudu_storage.common.varint import encode_varint as _plain_varint
-from kudu_storage.errors import BadFrame, FrameTooLarge, InvalidArgument
-from kudu_storage.protos import pb
+from kudu_storage.rpc.core.values import Buffer, Payload
 
 __all__ = ["CALL_ID_MAX", "CONNECTION_CONTEXT_CALL_ID", "COPY_BYTES_MAX", "NEGOTIATE_CALL_ID", "Buffer", "ErrorStatus",
            "Frame", "FrameReader", "Method", "Payload", "RequestFrame", "ResponseFrame", "encode_control",
            "encode_error", "encode_request", "encode_response", "encode_varint", "parse_error", "parse_request",
            "parse_response", "parse_response_header", "size_bytes", "split_sidecars"]
-
-type Buffer = bytes | bytearray | memoryview
-# A message or a sidecar: one buffer, or several that are sent one after the other.
-type Payload = Buffer | Sequence[Buffer]
 
 NEGOTIATE_CALL_ID: Final = -33
 CONNECTION_CONTEXT_CALL_ID: Final = -3

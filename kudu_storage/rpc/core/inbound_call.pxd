@@ -1,4 +1,4 @@
-"""Inbound RPCs on a server, from the request frame to the response. See inbound_call.pyi."""
+"""Inbound RPCs on a server, from the request frame to the response. See the stub."""
 
 
 cdef class Serving

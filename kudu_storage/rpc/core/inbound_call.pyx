@@ -134,7 +134,7 @@ def serve_only(frozenset users not None, handler, Incoming call not None):
 # -- what is remembered ------------------------------------------------------------------------------------------------
 @cython.final
 cdef class MethodLog:
-    """Statistics of one method's completed RPCs. See inbound_call.pyi."""
+    """Statistics of one method's completed RPCs. See the stub."""
 
     def __cinit__(self):
         self.durations = Durations()
@@ -142,7 +142,7 @@ cdef class MethodLog:
 
 
 cdef class CallCounts:
-    """The native base of CallLog, which runs for each RPC. See inbound_call.pyi."""
+    """The native base of CallLog, which runs for each RPC. See the stub."""
 
     def __cinit__(self):
         self.methods = {}
@@ -162,7 +162,7 @@ cdef class CallCounts:
 
 # -- the connection ----------------------------------------------------------------------------------------------------
 cdef class Serving(Side):
-    """The native base of ServerConnection, which runs for each request. See inbound_call.pyi."""
+    """The native base of ServerConnection, which runs for each request. See the stub."""
 
     def __init__(self, registry, options, loop):
         Side.__init__(self, loop, options.frame_bytes_max)

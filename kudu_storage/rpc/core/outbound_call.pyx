@@ -30,7 +30,7 @@ cdef class Call(Outgoing):
 
 
 cdef class Calling(Side):
-    """The native base of ClientConnection, which runs for each RPC. See outbound_call.pyi."""
+    """The native base of ClientConnection, which runs for each RPC. See the stub."""
     cdef public dict _calls
     cdef public Py_ssize_t _early_bytes
     cdef readonly object _early, _room_waiters

@@ -64,7 +64,7 @@ cdef class Outgoing:
 
 
 cdef class Stream:
-    """The native base of SocketLink, which moves bytes to and from the socket. See stream.pyi."""
+    """The native base of SocketLink, which moves bytes to and from the socket. See the stub."""
 
     def __init__(self, loop, sock, owner):
         self._loop, self._sock, self.fileno = loop, sock, sock.fileno
@@ -252,7 +252,7 @@ cdef class Stream:
 
 
 cdef class Side:
-    """The native base of client and server connections, which handles their link. See stream.pyi."""
+    """The native base of client and server connections, which handles their link. See the stub."""
 
     def __init__(self, loop, frame_bytes_max):
         self._loop, self.clock = loop, own_time(loop)

@@ -5,7 +5,10 @@ from typing import Any, Final, NamedTuple
 
 from kudu_storage.errors import KuduStorageError
 from kudu_storage.rpc.core.codes import RpcCode
-from kudu_storage.rpc.core.framing import Buffer, Payload
+
+type Buffer = bytes | bytearray | memoryview
+# A message or a sidecar: one buffer, or several that are sent one after the other.
+type Payload = Buffer | Sequence[Buffer]
 
 
 class Later:

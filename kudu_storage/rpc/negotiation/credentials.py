@@ -44,7 +44,7 @@ class Held(NamedTuple):
         return self.ca_certificates + self.trusted_certificates
 
 
-NOTHING_HELD = Held()
+NOTHING_HELD: Held = Held()
 
 
 class Credentials:

@@ -1,9 +1,8 @@
 """The location of a block's bytes: a range of an open file, as block stores provide it."""
 from dataclasses import field
 
-from kudu_storage._native.base.cipher import FileCipher
-from kudu_storage._native.cfile.block_cache import BlockCache
-from kudu_storage._native.cfile.reader import CFileReader
+from kudu_storage._native.base import FileCipher
+from kudu_storage._native.stores import BlockCache, CFileReader
 from kudu_storage.common.structs import struct
 lazy from kudu_storage.fs.blocks.manager import ReadableBlock
 

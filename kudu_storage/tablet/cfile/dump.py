@@ -4,8 +4,7 @@ from typing import Any, Final
 
 lazy from google.protobuf.message import DecodeError
 
-from kudu_storage._native.cfile.cursor import ColumnCursor
-from kudu_storage._native.cfile.reader import CFileReader
+from kudu_storage._native.stores import CFileReader, ColumnCursor
 from kudu_storage.errors import BadFormat
 from kudu_storage.protos import message_class
 from kudu_storage.schema.cell_text import debug_text

@@ -7,7 +7,7 @@ import contextlib
 import threading
 from collections.abc import Callable, Iterator
 
-from kudu_storage._native.base.uninterrupted import interruptible
+from kudu_storage._native.base import interruptible
 from kudu_storage.errors import TabletClosed
 
 _threads: list[int] = []        # once for each step

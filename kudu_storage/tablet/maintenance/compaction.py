@@ -11,16 +11,9 @@ May block on disk. May not touch: the log, the superblock's file.
 """
 from collections.abc import Callable, Iterable, Sequence
 
-from kudu_storage._native.cfile.block_cache import BlockCache
-from kudu_storage._native.cfile.reader import CFileReader
-from kudu_storage._native.deltas.change_list import DeltaStats
-from kudu_storage._native.deltas.memstore import DeltaMemStore
-from kudu_storage._native.deltas.scan import DeltaMerge, FileDeltas
-from kudu_storage._native.rewrites.base_rows import BaseRows
-from kudu_storage._native.rewrites.column_fold import ColumnFold
-from kudu_storage._native.rewrites.rowset_merge import MissedDeltas, RowSetMerge, RowSetSource
-from kudu_storage._native.rows.layout import RowLayout
-from kudu_storage._native.rows.mvcc import Snapshot
+from kudu_storage._native.rows import RowLayout, Snapshot
+from kudu_storage._native.stores import BlockCache, CFileReader, DeltaMemStore, DeltaMerge, DeltaStats, FileDeltas
+from kudu_storage._native.tablet import BaseRows, ColumnFold, MissedDeltas, RowSetMerge, RowSetSource
 from kudu_storage.common.structs import struct
 from kudu_storage.errors import BadFormat, InvalidArgument
 from kudu_storage.fs.blocks import BlockTransaction

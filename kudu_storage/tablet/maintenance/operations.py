@@ -30,13 +30,10 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, Final
 
-from kudu_storage._native.base.step_lock import StepCondition, StepLock
-from kudu_storage._native.base.uninterrupted import uninterrupted
-from kudu_storage._native.cfile.block_cache import BlockCache
-from kudu_storage._native.cfile.reader import set_thread_caching
-from kudu_storage._native.memrowset.memrowset import MemRowSet
-from kudu_storage._native.rewrites.memrowset_flush import MissedChanges
-from kudu_storage._native.rows.layout import RowLayout
+from kudu_storage._native.base import StepCondition, StepLock, uninterrupted
+from kudu_storage._native.rows import RowLayout
+from kudu_storage._native.stores import BlockCache, MemRowSet, set_thread_caching
+from kudu_storage._native.tablet import MissedChanges
 from kudu_storage.common.limits import KIB, SEGMENT_HEADER_BYTES_MAX
 from kudu_storage.errors import (
     CalledWithin,

@@ -12,8 +12,8 @@ docs/internals/tablet.md explains the order. Does blocking I/O. May not touch: t
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from kudu_storage._native.applying.targets import RowStore
-from kudu_storage._native.cfile.block_cache import BlockCache
+from kudu_storage._native.stores import BlockCache
+from kudu_storage._native.tablet import RowStore
 from kudu_storage.common.structs import struct
 from kudu_storage.fs.blocks import BlockManager, BlockTransaction
 from kudu_storage.schema.schema import Schema

@@ -14,15 +14,9 @@ from collections.abc import Callable
 from dataclasses import field
 from typing import Final, Protocol
 
-from kudu_storage._native.cfile.writer import BloomWriter, CFileWriter
-from kudu_storage._native.columns.block import ColumnBlock
-from kudu_storage._native.deltas.change_list import DeltaCells, DeltaStats
-from kudu_storage._native.deltas.drained_cells import DrainedCells
-from kudu_storage._native.memrowset.memrowset import MemRowSet
-from kudu_storage._native.rewrites.memrowset_flush import FlushScan
-from kudu_storage._native.rewrites.rowset_sink import StoreSink, append_rows, key_at
-from kudu_storage._native.rows.layout import RowLayout
-from kudu_storage._native.rows.mvcc import Snapshot
+from kudu_storage._native.rows import ColumnBlock, RowLayout, Snapshot
+from kudu_storage._native.stores import BloomWriter, CFileWriter, DeltaCells, DeltaStats, DrainedCells, MemRowSet
+from kudu_storage._native.tablet import FlushScan, StoreSink, append_rows, key_at
 from kudu_storage.common.limits import KIB
 from kudu_storage.common.structs import struct
 from kudu_storage.errors import InvalidArgument

@@ -1,8 +1,8 @@
 """Limits how much of the block cache one scan may fill."""
 from collections.abc import Iterator
 
-from kudu_storage._native.cfile.reader import set_thread_caching, thread_reads
-from kudu_storage._native.columns.block import ColumnBlock
+from kudu_storage._native.rows import ColumnBlock
+from kudu_storage._native.stores import set_thread_caching, thread_reads
 from kudu_storage.tablet.scans.wire_blocks import Blocks
 
 

@@ -12,10 +12,8 @@ from collections.abc import Generator, Iterator
 from functools import cached_property
 from typing import Final
 
-from kudu_storage._native.cfile.cursor import ColumnCursor
-from kudu_storage._native.columns.block import ColumnBlock
-from kudu_storage._native.columns.picked_rows import reversed_rows
-from kudu_storage._native.memrowset.earlier_keys import key_before
+from kudu_storage._native.rows import ColumnBlock, reversed_rows
+from kudu_storage._native.stores import ColumnCursor, key_before
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import BadFormat
 from kudu_storage.schema.keys import encode_key

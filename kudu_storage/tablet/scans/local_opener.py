@@ -2,7 +2,7 @@
 from collections.abc import Callable
 from typing import Final
 
-from kudu_storage._native.rows.mvcc import Snapshot
+from kudu_storage._native.rows import Snapshot
 from kudu_storage.common import hybrid_time
 from kudu_storage.errors import InvalidArgument, KuduStorageError
 from kudu_storage.schema.schema import Schema

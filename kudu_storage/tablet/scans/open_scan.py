@@ -6,8 +6,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import field, replace
 from typing import Protocol
 
-from kudu_storage._native.columns.block import ColumnBlock
-from kudu_storage._native.rows.mvcc import Snapshot
+from kudu_storage._native.rows import ColumnBlock, Snapshot
 from kudu_storage.common.structs import struct
 from kudu_storage.errors import InvalidArgument, KuduStorageError
 from kudu_storage.schema.keys import encode_key

@@ -8,12 +8,8 @@ Does blocking I/O, unless told not to wait.
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
-from kudu_storage._native.columns.block import ColumnBlock
-from kudu_storage._native.columns.filter import BlockFilter
-from kudu_storage._native.columns.merge import BlockMerge
-from kudu_storage._native.rows.layout import RowLayout
-from kudu_storage._native.rows.mvcc import Snapshot
-from kudu_storage._native.scans.point_reader import BlockReader
+from kudu_storage._native.rows import BlockFilter, BlockMerge, ColumnBlock, RowLayout, Snapshot
+from kudu_storage._native.tablet import BlockReader
 from kudu_storage.errors import KuduStorageError
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.key_ranges import WantedRange

@@ -19,10 +19,8 @@ import struct
 from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
-from kudu_storage._native.cfile.zone_map import extreme_cell, may_have_nan
-from kudu_storage._native.columns.best_rows import BestRows
-from kudu_storage._native.columns.block import ColumnBlock
-from kudu_storage._native.rows.mvcc import Snapshot
+from kudu_storage._native.rows import BestRows, ColumnBlock, Snapshot
+from kudu_storage._native.stores import extreme_cell, may_have_nan
 from kudu_storage.schema.keys import encode_key
 from kudu_storage.schema.schema import ColumnSchema, Schema
 from kudu_storage.table.predicates import Predicate, PredicateKind, key_points, key_range

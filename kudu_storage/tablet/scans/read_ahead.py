@@ -12,8 +12,8 @@ import _thread
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 
-from kudu_storage._native.base.step_lock import StepCondition
-from kudu_storage._native.columns.block import ColumnBlock
+from kudu_storage._native.base import StepCondition
+from kudu_storage._native.rows import ColumnBlock
 from kudu_storage.background.threads import Thread
 
 Source = Callable[[], Iterator[ColumnBlock]]

@@ -2,8 +2,8 @@
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from kudu_storage._native.memrowset.memrowset import MemRowSet
-from kudu_storage._native.rows.mvcc import Snapshot
+from kudu_storage._native.rows import Snapshot
+from kudu_storage._native.stores import MemRowSet
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.predicates import Predicate
 from kudu_storage.tablet.scans.tablet_scan import TabletScan

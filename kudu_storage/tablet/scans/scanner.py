@@ -17,10 +17,8 @@ import threading
 from collections.abc import Hashable, Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING, Any, Literal, NamedTuple, NoReturn, Protocol, Self, get_args
 
-from kudu_storage._native.columns.block import ColumnBlock
-from kudu_storage._native.memrowset.row_scan import RowScan
-from kudu_storage._native.rows.layout import RowLayout
-from kudu_storage._native.rows.mvcc import Snapshot
+from kudu_storage._native.rows import ArrowStream, ColumnBlock, RowLayout, Snapshot
+from kudu_storage._native.stores import RowScan
 from kudu_storage.common.arguments import bounded, items, milliseconds, seconds
 from kudu_storage.common.hybrid_time import hybrid_time_of
 from kudu_storage.common.times import Duration
@@ -40,7 +38,6 @@ from kudu_storage.tablet.scans.scan_cursor import ScanReading
 from kudu_storage.tablet.scans.tablet_scan import scan_stores
 from kudu_storage.tablet.scans.wire_blocks import ColumnarResponses, RowwiseResponses
 from kudu_storage.tablet.stores.view import View
-lazy from kudu_storage._native.columns.arrow import ArrowStream
 lazy from kudu_storage.table.protocols import ScannerProtocol
 
 BATCH_ROWS = 4096

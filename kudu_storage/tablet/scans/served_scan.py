@@ -19,17 +19,10 @@ from functools import cached_property
 from itertools import chain
 from typing import Any, Final, Literal, NamedTuple
 
-from kudu_storage._native.cfile.reader import set_thread_allowance, set_thread_caching, thread_reads
-from kudu_storage._native.columns.block import ColumnBlock
-from kudu_storage._native.columns.kudu_columnar import ColumnarEncoder
-from kudu_storage._native.columns.kudu_rowwise import RowwiseEncoder
-from kudu_storage._native.rows.key_encoder import KeyEncoder
-from kudu_storage._native.rows.layout import RowLayout
-from kudu_storage._native.rows.mvcc import Snapshot
-from kudu_storage._native.scans.held_memory import allocated_bytes
-from kudu_storage._native.scans.point_reader import BlockReader
-from kudu_storage._native.scans.short_requests import ShortPlan
-from kudu_storage._native.scans.short_requests import ShortScans as ShortScans
+from kudu_storage._native.rows import ColumnarEncoder, ColumnBlock, KeyEncoder, RowLayout, RowwiseEncoder, Snapshot
+from kudu_storage._native.stores import set_thread_allowance, set_thread_caching, thread_reads
+from kudu_storage._native.tablet import BlockReader, ShortPlan, allocated_bytes
+from kudu_storage._native.tablet import ShortScans as ShortScans
 from kudu_storage.common.limits import KIB
 from kudu_storage.schema.keys import encode_key_cell
 from kudu_storage.schema.schema import Schema

@@ -12,13 +12,9 @@ from dataclasses import dataclass
 from operator import attrgetter
 from typing import Final
 
-from kudu_storage._native.columns.block import ColumnBlock
-from kudu_storage._native.columns.merge import BlockMerge, encoded_keys
-from kudu_storage._native.memrowset.memrowset import MemRowSet
-from kudu_storage._native.memrowset.row_scan import RowScan
-from kudu_storage._native.rows.layout import RowLayout
-from kudu_storage._native.rows.mvcc import Snapshot
-from kudu_storage._native.scans.point_reader import BlockReader
+from kudu_storage._native.rows import BlockMerge, ColumnBlock, RowLayout, Snapshot, encoded_keys
+from kudu_storage._native.stores import MemRowSet, RowScan
+from kudu_storage._native.tablet import BlockReader
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.predicates import Predicate, key_range
 from kudu_storage.tablet.scans.tablet_scan import limited

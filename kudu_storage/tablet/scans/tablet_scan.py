@@ -15,14 +15,16 @@ from dataclasses import replace
 from functools import partial
 from itertools import accumulate, pairwise
 
-from kudu_storage._native.columns.block import ColumnBlock
-from kudu_storage._native.columns.filter import BlockFilter
-from kudu_storage._native.columns.merge import BlockMerge
-from kudu_storage._native.columns.predicates import ColumnTests
-from kudu_storage._native.memrowset.memrowset import MemRowSet
-from kudu_storage._native.memrowset.row_scan import RowScan
-from kudu_storage._native.rows.layout import RowLayout
-from kudu_storage._native.rows.mvcc import Snapshot
+from kudu_storage._native.rows import (
+    ArrowStream,
+    BlockFilter,
+    BlockMerge,
+    ColumnBlock,
+    ColumnTests,
+    RowLayout,
+    Snapshot,
+)
+from kudu_storage._native.stores import MemRowSet, RowScan
 from kudu_storage.common.structs import struct
 from kudu_storage.schema.schema import ColumnSchema, Schema, with_deleted_column
 from kudu_storage.table.conditions import column_position
@@ -32,7 +34,6 @@ from kudu_storage.tablet.scans.wire_blocks import ColumnarResponses, RowwiseResp
 from kudu_storage.tablet.stores.disk_rowset import BATCH_ROWS, DiskRowSet, Holdings
 from kudu_storage.tablet.stores.schema_caches import schema_cache
 from kudu_storage.tablet.stores.skip_scan import KeyConditions
-lazy from kudu_storage._native.columns.arrow import ArrowStream
 
 # A thread's share of a rowset in an unordered scan.
 PIECE_ROWS = 1 << 17

@@ -17,11 +17,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any, Protocol
 
-from kudu_storage._native.columns.block import ColumnBlock
-from kudu_storage._native.columns.filter import BlockFilter
-from kudu_storage._native.columns.kudu_columnar import ColumnarEncoder
-from kudu_storage._native.columns.kudu_rowwise import RowwiseEncoder
-from kudu_storage._native.columns.row_checksum import checksum
+from kudu_storage._native.rows import BlockFilter, ColumnarEncoder, ColumnBlock, RowwiseEncoder, checksum
 from kudu_storage.schema.schema import Schema
 
 # --scanner_default_batch_size_bytes

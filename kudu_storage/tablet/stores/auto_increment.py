@@ -8,8 +8,8 @@ column itself, including the deleted rows that are still stored.
 """
 from collections.abc import Iterable
 
-from kudu_storage._native.applying.proposals import highest_number
-from kudu_storage._native.cfile.cursor import ColumnCursor
+from kudu_storage._native.stores import ColumnCursor
+from kudu_storage._native.tablet import highest_number
 from kudu_storage.protos import pb
 from kudu_storage.schema.schema import Schema
 from kudu_storage.tablet.stores.disk_rowset import BATCH_ROWS, DiskRowSet

@@ -15,12 +15,9 @@ from typing import NamedTuple
 
 lazy from google.protobuf.message import DecodeError
 
-from kudu_storage._native.cfile.cursor import ColumnCursor
-from kudu_storage._native.cfile.reader import CFileReader
-from kudu_storage._native.deltas.change_list import DeltaRun, DeltaStats, decode_mvarint
-from kudu_storage._native.deltas.memstore import DeltaMemStore
-from kudu_storage._native.rows.mvcc import Snapshot
-from kudu_storage._native.scans.rowset import read_delta_leaf
+from kudu_storage._native.rows import Snapshot
+from kudu_storage._native.stores import CFileReader, ColumnCursor, DeltaMemStore, DeltaRun, DeltaStats, decode_mvarint
+from kudu_storage._native.tablet import read_delta_leaf
 from kudu_storage.common.limits import DELTA_BLOCKS_HELD_MAX
 from kudu_storage.errors import BadFormat, CorruptionError
 from kudu_storage.protos import pb

@@ -10,21 +10,17 @@ import _thread
 from collections.abc import Iterator, Sequence
 from typing import Any
 
-from kudu_storage._native.cfile.reader import CFileReader
-from kudu_storage._native.cfile.zone_map import ZONE_MAP_KEY
-from kudu_storage._native.columns.block import ColumnBlock
-from kudu_storage._native.columns.predicates import ColumnTests
-from kudu_storage._native.deltas.apply import DeltaApplier
-from kudu_storage._native.deltas.change_list import DeltaRun
-from kudu_storage._native.deltas.changed_rows import ChangedRows
-from kudu_storage._native.deltas.memstore import DeltaMemStore
-from kudu_storage._native.rows.layout import RowLayout
-from kudu_storage._native.rows.mvcc import Snapshot
-from kudu_storage._native.scans.bloom_reader import BloomReader
-from kudu_storage._native.scans.candidates import CandidateRows
-from kudu_storage._native.scans.point_rows import StoredRows
-from kudu_storage._native.scans.row_changes import DeltaFinder
-from kudu_storage._native.scans.rowset import KeyFinder, RowSetReader
+from kudu_storage._native.rows import ColumnBlock, ColumnTests, RowLayout, Snapshot
+from kudu_storage._native.stores import (
+    ZONE_MAP_KEY,
+    BlockCache,
+    CFileReader,
+    ChangedRows,
+    DeltaApplier,
+    DeltaMemStore,
+    DeltaRun,
+)
+from kudu_storage._native.tablet import BloomReader, CandidateRows, DeltaFinder, KeyFinder, RowSetReader, StoredRows
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import BadFormat, CorruptionError, KuduStorageError
 from kudu_storage.fs.block_references import rowset_blocks
@@ -34,7 +30,6 @@ from kudu_storage.tablet.cfile.block_source import BlockSource, open_column_file
 from kudu_storage.tablet.stores import pruning
 from kudu_storage.tablet.stores.delta_files import DeltaFile, batch_end, is_between
 from kudu_storage.tablet.stores.skip_scan import KeyConditions
-lazy from kudu_storage._native.cfile.block_cache import BlockCache
 lazy from kudu_storage.fs.blocks.manager import BlockOpener
 
 BATCH_ROWS = 8192

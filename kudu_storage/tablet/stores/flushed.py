@@ -5,12 +5,9 @@ Does blocking I/O. May not touch: the log, the superblock's file.
 from collections.abc import Iterator
 from typing import Any
 
-from kudu_storage._native.applying.targets import LiveRows, RowStore
-from kudu_storage._native.cfile.block_cache import BlockCache
-from kudu_storage._native.deltas.apply import DeltaApplier
-from kudu_storage._native.deltas.memstore import DeltaMemStore
-from kudu_storage._native.rows.layout import RowLayout
-from kudu_storage._native.rows.mvcc import Snapshot
+from kudu_storage._native.rows import RowLayout, Snapshot
+from kudu_storage._native.stores import BlockCache, DeltaApplier, DeltaMemStore
+from kudu_storage._native.tablet import LiveRows, RowStore
 from kudu_storage.fs.blocks import BlockManager
 from kudu_storage.schema.schema import Schema
 from kudu_storage.tablet.stores.delta_files import batch_end

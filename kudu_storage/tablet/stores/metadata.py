@@ -21,9 +21,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import field
 from typing import Any, Protocol, Self
 
-from kudu_storage._native.base.disk import Disk
-from kudu_storage._native.base.step_lock import StepLock
-from kudu_storage._native.base.uninterrupted import uninterrupted
+from kudu_storage._native.base import Disk, StepLock, uninterrupted
 from kudu_storage.common.structs import struct
 from kudu_storage.errors import CorruptionError, InternalError, InvalidArgument, KuduStorageError
 from kudu_storage.fs.block_references import live_references, named_block_ids, rowset_blocks

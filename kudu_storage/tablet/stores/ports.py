@@ -9,8 +9,7 @@
 from collections.abc import Generator, Sequence
 from typing import Any, Protocol
 
-from kudu_storage._native.rows.mvcc import Snapshot
-from kudu_storage._native.rows.request import RowBatch
+from kudu_storage._native.rows import RowBatch, Snapshot
 from kudu_storage.schema.schema import Schema
 from kudu_storage.tablet.stores.rows import TabletRows
 

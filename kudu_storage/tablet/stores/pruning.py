@@ -9,11 +9,9 @@ Not thread-safe. Calls block on the disk. May not touch: blocks, superblocks.
 """
 from collections.abc import Mapping, Sequence
 
-from kudu_storage._native.cfile.cursor import ColumnCursor
-from kudu_storage._native.deltas.change_list import DeltaRun
-from kudu_storage._native.deltas.memstore import DeltaMemStore
-from kudu_storage._native.rows.mvcc import Snapshot
-from kudu_storage._native.scans.candidates import CandidateRows
+from kudu_storage._native.rows import Snapshot
+from kudu_storage._native.stores import ColumnCursor, DeltaMemStore, DeltaRun
+from kudu_storage._native.tablet import CandidateRows
 from kudu_storage.common.limits import DELTA_BLOCKS_HELD_MAX
 from kudu_storage.tablet.stores.delta_files import DeltaFile
 

@@ -17,16 +17,11 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Any
 
-from kudu_storage._native.applying.applier import Applier
-from kudu_storage._native.applying.new_writes import NewWrites
-from kudu_storage._native.applying.targets import RowStores
-from kudu_storage._native.base.step_lock import StepLock
-from kudu_storage._native.base.uninterrupted import uninterrupted
-from kudu_storage._native.memrowset.memrowset import MemRowSet
-from kudu_storage._native.rows.layout import Projection, RowLayout
-from kudu_storage._native.rows.mvcc import Snapshot
+from kudu_storage._native.base import StepLock, system_us, uninterrupted
+from kudu_storage._native.rows import Projection, RowLayout, Snapshot
+from kudu_storage._native.stores import MemRowSet
+from kudu_storage._native.tablet import Applier, NewWrites, RowStores
 from kudu_storage.common.disk_errors import is_loss
-from kudu_storage.common.hybrid_clock import system_us
 from kudu_storage.common.opid import AppliedPoint
 from kudu_storage.common.structs import struct
 from kudu_storage.errors import InvalidArgument, KuduStorageError, TabletClosed, TabletFailed, Unsupported

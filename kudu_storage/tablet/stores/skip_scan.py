@@ -4,7 +4,7 @@ A skip scan only leaves out rows that cannot match. The rows that it reads are s
 """
 from collections.abc import Sequence
 
-from kudu_storage._native.rows.key_intervals import KeyIntervals
+from kudu_storage._native.rows import KeyIntervals
 from kudu_storage.schema.keys import encode_key_cell, prefix_end
 from kudu_storage.schema.schema import ColumnSchema, Schema
 from kudu_storage.table.predicates import Predicate

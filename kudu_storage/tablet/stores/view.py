@@ -5,10 +5,9 @@ any snapshot, a key is live in at most one store.
 """
 from dataclasses import field, replace
 
-from kudu_storage._native.applying.targets import RowStore
-from kudu_storage._native.memrowset.memrowset import MemRowSet
-from kudu_storage._native.rows.layout import RowLayout
-from kudu_storage._native.scans.point_reader import KeyedStores
+from kudu_storage._native.rows import RowLayout
+from kudu_storage._native.stores import MemRowSet
+from kudu_storage._native.tablet import KeyedStores, RowStore
 from kudu_storage.common.structs import struct
 from kudu_storage.schema.schema import Schema
 from kudu_storage.tablet.stores.disk_rowset import DiskRowSet

@@ -5,8 +5,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import Any, Final
 
-from kudu_storage._native.rows.arrow_rows import ArrowRows
-from kudu_storage._native.rows.request import RowBatch
+from kudu_storage._native.rows import ArrowRows, RowBatch
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import InvalidArgument, MemoryBackpressure, NoSpace, RowError, SchemaMismatch, WaitTimeout
 from kudu_storage.schema.frames import source_of

@@ -4,8 +4,8 @@ sole_leader.py documents the methods.
 """
 from typing import Any, Protocol
 
-from kudu_storage._native.applying.commit_writer import FailedRow
-from kudu_storage._native.rows.request import RowBatch
+from kudu_storage._native.rows import RowBatch
+from kudu_storage._native.tablet import FailedRow
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.conditions import Cells
 from kudu_storage.tablet.stores.ports import LogToken

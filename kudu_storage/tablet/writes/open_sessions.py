@@ -16,7 +16,7 @@ from kudu_storage.process.process_end import at_process_end, fail_exit
 from kudu_storage.process.weak_members import WeakMembers
 from kudu_storage.table.dropped_sessions import take_dropped
 from kudu_storage.table.operations import FlushMode
-lazy from kudu_storage._native.rows.request import RowBatch
+lazy from kudu_storage._native.rows import RowBatch
 lazy from kudu_storage.tablet.writes.leader import AnyLeader, WrittenRows
 
 _log = get_logger(__name__)

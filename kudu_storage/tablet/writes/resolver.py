@@ -17,10 +17,8 @@ from collections import deque
 from collections.abc import Callable
 from typing import Any, Final, NamedTuple, Protocol
 
-from kudu_storage._native.applying.decisions import Decision, PendingRow
-from kudu_storage._native.rows.layout import Projection, RowLayout
-from kudu_storage._native.rows.mvcc import Snapshot
-from kudu_storage._native.scans.point_reader import CellReader, RowComparer
+from kudu_storage._native.rows import Projection, RowLayout, Snapshot
+from kudu_storage._native.tablet import CellReader, Decision, PendingRow, RowComparer
 from kudu_storage.errors import SchemaMismatch
 from kudu_storage.table.conditions import Condition, Conditions, expected_rows_in
 from kudu_storage.tablet.stores.rows import TabletRows

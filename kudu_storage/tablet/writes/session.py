@@ -28,10 +28,8 @@ from collections.abc import Callable, Hashable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 
-from kudu_storage._native.base.step_lock import StepLock
-from kudu_storage._native.base.uninterrupted import finalizer, interruptible, uninterrupted
-from kudu_storage._native.rows.gatherer import Gatherer
-from kudu_storage._native.rows.request import RowBatch
+from kudu_storage._native.base import StepLock, finalizer, interruptible, uninterrupted
+from kudu_storage._native.rows import Gatherer, RowBatch
 from kudu_storage.background.blocking import withdrawable
 from kudu_storage.background.deferred_logging import get_logger
 from kudu_storage.background.threads import Timer, is_background_thread, start_thread

@@ -30,15 +30,10 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import field
 from functools import partial
 
-from kudu_storage._native.applying.commit_writer import FailedRow
-from kudu_storage._native.applying.decisions import Decision
-from kudu_storage._native.base.step_lock import StepEvent, StepLock
-from kudu_storage._native.base.uninterrupted import interruptible, uninterrupted
-from kudu_storage._native.rows.layout import Projection
-from kudu_storage._native.rows.mvcc import Snapshot
-from kudu_storage._native.rows.request import RowBatch
+from kudu_storage._native.base import HybridClock, StepEvent, StepLock, interruptible, uninterrupted
+from kudu_storage._native.rows import Projection, RowBatch, Snapshot
+from kudu_storage._native.tablet import Decision, FailedRow
 from kudu_storage.background.threads import sleep
-from kudu_storage.common.hybrid_clock import HybridClock
 from kudu_storage.common.opid import OpId
 from kudu_storage.common.structs import struct
 from kudu_storage.errors import (

@@ -6,14 +6,9 @@
 from collections.abc import Callable, Sequence
 from typing import Any, Final
 
-from kudu_storage._native.applying.decisions import Decision, cell_value
-from kudu_storage._native.base.uninterrupted import not_reentered, uninterrupted
-from kudu_storage._native.columns.block import ColumnBlock
-from kudu_storage._native.columns.filter import BlockFilter
-from kudu_storage._native.columns.merge import BlockMerge, encoded_keys
-from kudu_storage._native.columns.picked_rows import rows_except
-from kudu_storage._native.rows.request import RowBatch
-from kudu_storage._native.scans.point_reader import PointReader
+from kudu_storage._native.base import not_reentered, uninterrupted
+from kudu_storage._native.rows import BlockFilter, BlockMerge, ColumnBlock, RowBatch, encoded_keys, rows_except
+from kudu_storage._native.tablet import Decision, PointReader, cell_value
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import InvalidArgument, LogBackpressure
 from kudu_storage.schema.schema import Schema

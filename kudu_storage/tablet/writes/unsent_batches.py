@@ -2,8 +2,8 @@
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final, Protocol
 
-from kudu_storage._native.applying.decisions import cell_value
-from kudu_storage._native.rows.request import RowBatch
+from kudu_storage._native.rows import RowBatch
+from kudu_storage._native.tablet import cell_value
 from kudu_storage.common import hybrid_time
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.schema.row_codec import encode_row_operations, given_operations

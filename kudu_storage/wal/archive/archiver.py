@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import Callable
 from typing import Any, Final, Protocol
 
-from kudu_storage._native.base.uninterrupted import uninterrupted
+from kudu_storage._native.base import uninterrupted
 from kudu_storage.background.threads import new_lock, start_thread, system_ident
 from kudu_storage.process.forks import after_fork_in_child, refuse_fork_without_hooks
 

@@ -1,7 +1,7 @@
 """The file `deleted` of a timeline, which says when its tablet was deleted on purpose. Does blocking I/O."""
 import os
 
-from kudu_storage._native.base.disk import Disk
+from kudu_storage._native.base import Disk
 from kudu_storage.common.hybrid_time import now
 from kudu_storage.fs.files.checked_json import decode_checked, encode_checked
 from kudu_storage.wal.archive.layout import DELETED, temporary_name

@@ -24,8 +24,8 @@ import weakref
 from collections.abc import Callable, Iterator
 from typing import Any, Final
 
-from kudu_storage._native.base.uninterrupted import interruptible, uninterrupted
-from kudu_storage._native.wal.writer import LogWriter
+from kudu_storage._native.base import interruptible, uninterrupted
+from kudu_storage._native.wal import LogWriter
 from kudu_storage.background.deferred_logging import get_logger
 from kudu_storage.common import hybrid_time
 from kudu_storage.common.backoff import backoff_s

@@ -5,7 +5,7 @@ import time
 from collections.abc import Callable
 from typing import Any
 
-from kudu_storage._native.wal.writer import LogWriter
+from kudu_storage._native.wal import LogWriter
 from kudu_storage.background.deferred_logging import get_logger
 from kudu_storage.errors import DiskError, InvalidArgument, KuduStorageError
 from kudu_storage.wal.archive_port import ArchivePort

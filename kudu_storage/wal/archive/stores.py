@@ -10,8 +10,7 @@ import posixpath
 from collections.abc import Callable, Iterable
 from typing import Final, Protocol
 
-from kudu_storage._native.base.disk import Disk
-from kudu_storage._native.base.lock_file import LockFile
+from kudu_storage._native.base import Disk, LockFile
 from kudu_storage.background.deferred_logging import get_logger
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import DiskError

@@ -2,7 +2,7 @@
 import os
 from collections.abc import Callable
 
-from kudu_storage._native.wal.entry import EntryTally
+from kudu_storage._native.wal import EntryTally
 from kudu_storage.errors import Contradiction, CorruptionError, Truncated
 from kudu_storage.wal.log_inspection import has_lost_end
 from kudu_storage.wal.reader import Segment, renamed

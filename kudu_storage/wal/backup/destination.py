@@ -10,9 +10,7 @@ import os
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
-from kudu_storage._native.base.disk import Disk
-from kudu_storage._native.base.lock_file import LockFile
-from kudu_storage._native.base.uninterrupted import uninterrupted
+from kudu_storage._native.base import Disk, LockFile, uninterrupted
 from kudu_storage.common import arguments
 from kudu_storage.common.disk_errors import disk_error
 from kudu_storage.errors import InvalidArgument, KuduStorageError, LogLocked, MissingKey

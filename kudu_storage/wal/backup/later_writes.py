@@ -1,5 +1,5 @@
 """Tells whether a backup's log was written after the backup, because the backup itself was put to use."""
-from kudu_storage._native.wal.entry import EntryTally
+from kudu_storage._native.wal import EntryTally
 from kudu_storage.errors import BlankSegment, CorruptionError
 from kudu_storage.fs.files.presence import is_dir
 from kudu_storage.wal.backup.manifest import LogEnd, fingerprint

@@ -9,7 +9,7 @@ import os
 from pathlib import Path
 from typing import Final, Literal, NamedTuple
 
-from kudu_storage._native.base.crc32c import crc32c
+from kudu_storage._native.base import crc32c
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import BadFormat, NewerVersion
 from kudu_storage.fs.files import kinds

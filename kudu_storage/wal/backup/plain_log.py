@@ -2,7 +2,7 @@
 import contextlib
 import os
 
-from kudu_storage._native.base.disk import Disk
+from kudu_storage._native.base import Disk
 from kudu_storage.common.backup_results import BackupResult, Progress
 from kudu_storage.errors import Unsupported, WaitTimeout
 from kudu_storage.fs.files import kinds

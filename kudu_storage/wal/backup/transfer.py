@@ -2,7 +2,7 @@
 from collections.abc import Callable
 from typing import Final
 
-from kudu_storage._native.base.disk import Disk
+from kudu_storage._native.base import Disk
 from kudu_storage.common.backup_results import BackupProgress, Phase, Progress
 from kudu_storage.common.limits import KIB
 from kudu_storage.errors import WrongType

@@ -2,8 +2,8 @@
 import os
 from collections.abc import Iterator
 
-from kudu_storage._native.base.disk import Disk
-from kudu_storage._native.wal.summary import select_entries
+from kudu_storage._native.base import Disk
+from kudu_storage._native.wal import select_entries
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import Contradiction
 from kudu_storage.fs.files.encryption import apply_cipher, content_offset, new_file

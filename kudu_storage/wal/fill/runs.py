@@ -8,9 +8,8 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 from typing import Final
 
-from kudu_storage._native.base.crc32c import crc32c
-from kudu_storage._native.wal.segment import SegmentScanner
-from kudu_storage._native.wal.summary import Span, Summary
+from kudu_storage._native.base import crc32c
+from kudu_storage._native.wal import SegmentScanner, Span, Summary
 from kudu_storage.errors import Truncated
 from kudu_storage.fs.files.encryption import content_offset
 from kudu_storage.wal.reader import CODEC_NAMES, Segment

@@ -9,7 +9,7 @@ import logging
 from collections.abc import Callable
 from typing import NamedTuple
 
-from kudu_storage._native.base.disk import Disk
+from kudu_storage._native.base import Disk
 from kudu_storage.common.disk_errors import disk_errors
 from kudu_storage.common.opid import MINIMUM_OPID, OpId
 from kudu_storage.errors import CorruptionError, KuduStorageError, MissingOperations, NoSpace, Unsupported

@@ -17,12 +17,17 @@ lazy from datetime import timedelta
 
 lazy from google.protobuf.message import EncodeError
 
-from kudu_storage._native.base.disk import Disk
-from kudu_storage._native.base.payload import payload_list
-from kudu_storage._native.base.step_lock import may_yield
-from kudu_storage._native.base.uninterrupted import uninterrupted
-from kudu_storage._native.wal.entries import Entry, EntryIterator, PayloadBlock, payload_blocks
-from kudu_storage._native.wal.writer import Append, LogAppender, LogWriter, seconds_of
+from kudu_storage._native.base import Disk, may_yield, payload_list, uninterrupted
+from kudu_storage._native.wal import (
+    Append,
+    Entry,
+    EntryIterator,
+    LogAppender,
+    LogWriter,
+    PayloadBlock,
+    payload_blocks,
+    seconds_of,
+)
 from kudu_storage.background.blocking import close_in_thread, withdrawable
 from kudu_storage.background.openings import open_in_thread, wait_for_cancelled_openings
 from kudu_storage.common.backup_results import BackupResult, Progress

@@ -9,10 +9,8 @@ import threading
 from collections.abc import Callable, Iterator
 from typing import Any, Protocol
 
-from kudu_storage._native.base.step_lock import Gate
-from kudu_storage._native.base.uninterrupted import uninterrupted
-from kudu_storage._native.wal.entries import Entry
-from kudu_storage._native.wal.writer import LogWriter
+from kudu_storage._native.base import Gate, uninterrupted
+from kudu_storage._native.wal import Entry, LogWriter
 from kudu_storage.common.opid import OpId
 from kudu_storage.common.sizes import parse_bytes, whole_number
 from kudu_storage.common.times import Duration

@@ -9,11 +9,8 @@ import time
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from kudu_storage._native.base.uninterrupted import interruptible, uninterrupted
-from kudu_storage._native.wal.entries import Entry
-from kudu_storage._native.wal.shared_writer import SharedWriter
-from kudu_storage._native.wal.truncations import Truncations
-from kudu_storage._native.wal.writer import seconds_of
+from kudu_storage._native.base import interruptible, uninterrupted
+from kudu_storage._native.wal import Entry, SharedWriter, Truncations, seconds_of
 from kudu_storage.background.blocking import CLOSING_PATIENCE_S
 from kudu_storage.background.deferred_logging import get_logger
 from kudu_storage.background.threads import is_background_thread, start_thread

@@ -7,9 +7,8 @@ import os
 import weakref
 from typing import Final
 
-from kudu_storage._native.base.uninterrupted import uninterrupted
-from kudu_storage._native.wal.truncations import Truncations
-from kudu_storage._native.wal.writer import LogWriter, seconds_of
+from kudu_storage._native.base import uninterrupted
+from kudu_storage._native.wal import LogWriter, Truncations, seconds_of
 from kudu_storage.common.shortages import is_shortage
 from kudu_storage.common.times import Duration
 from kudu_storage.errors import (

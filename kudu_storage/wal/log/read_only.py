@@ -11,8 +11,8 @@ import os
 from functools import partial
 from typing import Any, Final
 
-from kudu_storage._native.base.uninterrupted import finalizer
-from kudu_storage._native.wal.entries import Entry
+from kudu_storage._native.base import finalizer
+from kudu_storage._native.wal import Entry
 from kudu_storage.common.arguments import seconds
 from kudu_storage.common.disk_errors import disk_error
 from kudu_storage.common.opid import OpId

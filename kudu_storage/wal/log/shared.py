@@ -6,8 +6,7 @@ import os
 from collections.abc import Callable
 from typing import Any
 
-from kudu_storage._native.wal.entries import Entry
-from kudu_storage._native.wal.writer import LogAppender
+from kudu_storage._native.wal import Entry, LogAppender
 from kudu_storage.background.threads import refuse_eventlet
 from kudu_storage.common.opid import OpId
 from kudu_storage.common.time_limits import limited

@@ -15,8 +15,7 @@ import weakref
 from collections.abc import Callable
 from typing import Any, Final
 
-from kudu_storage._native.base.lock_file import LockFile
-from kudu_storage._native.base.step_lock import Gate
+from kudu_storage._native.base import Gate, LockFile
 from kudu_storage.background.deferred_logging import get_logger
 from kudu_storage.background.threads import Thread
 from kudu_storage.errors import KuduStorageError, LogClosed, OutOfMemory

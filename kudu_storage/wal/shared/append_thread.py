@@ -7,7 +7,7 @@ import contextlib
 import errno
 from typing import Final
 
-from kudu_storage._native.wal.shared_writer import SharedWriter
+from kudu_storage._native.wal import SharedWriter
 from kudu_storage.background.deferred_logging import get_logger
 from kudu_storage.background.threads import start_thread
 from kudu_storage.common.time_limits import LONG_WAIT_S, limited

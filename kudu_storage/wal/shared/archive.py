@@ -13,7 +13,7 @@ import time
 from collections.abc import Callable, Iterator
 from typing import Any, Final
 
-from kudu_storage._native.wal.writer import LogWriter
+from kudu_storage._native.wal import LogWriter
 from kudu_storage.errors import DiskError, InvalidArgument, KuduStorageError, MissingExtra
 from kudu_storage.fs.files.byte_locks import is_locked, set_lock
 from kudu_storage.wal.archive.layout import timeline_name

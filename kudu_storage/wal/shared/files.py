@@ -13,11 +13,8 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Final
 
-from kudu_storage._native.base.disk import Disk
-from kudu_storage._native.base.inheriting_disk import InheritingDisk
-from kudu_storage._native.base.lock_file import LockFile
-from kudu_storage._native.base.uninterrupted import uninterrupted
-from kudu_storage._native.wal.page import PAGE_BYTES
+from kudu_storage._native.base import Disk, InheritingDisk, LockFile, uninterrupted
+from kudu_storage._native.wal import PAGE_BYTES
 from kudu_storage.background.threads import sleep
 from kudu_storage.common.disk_errors import disk_error
 from kudu_storage.common.opid import OpId

@@ -12,7 +12,7 @@ beyond the file's end show the retention policies (policy_locks.py).
 import enum
 from typing import Final
 
-from kudu_storage._native.wal.page import PAGE_BYTES
+from kudu_storage._native.wal import PAGE_BYTES
 from kudu_storage.wal.lock_space import FIRST_SEQUENCE_OFFSET, PARTICIPANT_BYTES, PARTICIPANTS_OFFSET
 
 # Two releases can share a log if they have the same number. Raise it when the page, a cell or the settings change.

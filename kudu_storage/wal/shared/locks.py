@@ -13,9 +13,8 @@ from collections import Counter
 from collections.abc import Callable, Iterator
 from typing import Final
 
-from kudu_storage._native.base.lock_file import LockFile
-from kudu_storage._native.base.uninterrupted import interruptible, uninterrupted
-from kudu_storage._native.wal.page import PAGE_BYTES, SharedPage, holder_pid_in
+from kudu_storage._native.base import LockFile, interruptible, uninterrupted
+from kudu_storage._native.wal import PAGE_BYTES, SharedPage, holder_pid_in
 from kudu_storage.background.deferred_logging import DEFERRED, get_logger
 from kudu_storage.common.time_limits import LONG_WAIT_S, deadline, require_wanted
 from kudu_storage.errors import LogClosed, NoSpace, WaitTimeout

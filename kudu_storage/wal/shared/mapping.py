@@ -2,8 +2,8 @@
 import os
 from typing import Final
 
-from kudu_storage._native.base.in_place import write_in_place
-from kudu_storage._native.wal.page import SharedPage
+from kudu_storage._native.base import write_in_place
+from kudu_storage._native.wal import SharedPage
 from kudu_storage.errors import NoSpace
 from kudu_storage.wal.lock_space import SETTINGS_OFFSET, reserve_lock_space
 

@@ -5,8 +5,8 @@ import secrets
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 
-from kudu_storage._native.base.lock_file import LockFile
-from kudu_storage._native.wal.page import SharedPage
+from kudu_storage._native.base import LockFile
+from kudu_storage._native.wal import SharedPage
 from kudu_storage.errors import LimitExceeded
 from kudu_storage.fs.files.byte_locks import is_locked, set_lock
 from kudu_storage.process.process_state import is_stopped

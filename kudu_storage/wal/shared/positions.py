@@ -5,7 +5,7 @@ The invariants are those of wal/consumer_positions.py. The holder of a consumer'
 import contextlib
 from collections.abc import Callable
 
-from kudu_storage._native.base.disk import Disk
+from kudu_storage._native.base import Disk
 from kudu_storage.errors import NotFound
 from kudu_storage.wal.consumer_positions import (
     consumer_file,

@@ -14,7 +14,7 @@ import re
 from collections.abc import Callable, Iterator
 from typing import Any, BinaryIO, Final, Literal, TextIO
 
-from kudu_storage._native.encoding.fields import bytes_field
+from kudu_storage._native.base import bytes_field
 from kudu_storage.errors import BadFormat, InvalidArgument
 from kudu_storage.protos import enum_name
 from kudu_storage.protos.text import debug_string, short_debug_string

@@ -32,8 +32,7 @@ from typing import Any, BinaryIO, Final, Literal, NamedTuple
 
 lazy import pyarrow.parquet as pq
 
-from kudu_storage._native.columns import text as row_text
-from kudu_storage._native.columns.block import ColumnBlock
+from kudu_storage._native.rows import ColumnBlock, csv_header, csv_text
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import BadFormat, Contradiction, CorruptionError, InvalidArgument, Unsupported
 from kudu_storage.fs.files.output_file import is_stream, open_output, require_writable
@@ -361,12 +360,12 @@ def _write_csv(out: BinaryIO, names: dict[int, str], columns: dict[int, ColumnSc
     schema = Schema((*(ColumnSchema(name, types.BY_NAME[kind]) for name, kind in meta),
                      *(replace(columns[i], name=name, id=None, nullable=True, is_key=False)
                        for i, name in names.items())))
-    out.write((codecs.BOM_UTF8 if byte_order_mark else b"") + row_text.csv_header(schema, raw_text))
+    out.write((codecs.BOM_UTF8 if byte_order_mark else b"") + csv_header(schema, raw_text))
     for part in _parts(rows):
         block = ColumnBlock.from_tuples(schema, [
             (row.term, row.index, row.timestamp, row.op, row.outcome, " ".join(names[i] for i in row.set_columns),
              *(_value(python_value, columns[i], row.cells.get(i)) for i in names)) for row in part])
-        out.write(row_text.csv(block, raw_text=raw_text))
+        out.write(csv_text(block, raw_text=raw_text))
 
 
 # -- Arrow -------------------------------------------------------------------------------------------------------------

@@ -18,8 +18,7 @@ from collections.abc import Callable, Iterable, Iterator
 from dataclasses import asdict, dataclass, replace
 from typing import Any, Final
 
-from kudu_storage._native.base.disk import Disk
-from kudu_storage._native.base.lock_file import LockFile
+from kudu_storage._native.base import Disk, LockFile
 from kudu_storage.common import arguments
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import DiskError, InvalidArgument, KuduStorageError, LogLocked, Truncated

@@ -13,7 +13,7 @@ import shutil
 from collections.abc import Callable, Sequence
 from typing import Final, Literal, NamedTuple
 
-from kudu_storage._native.base.disk import Disk
+from kudu_storage._native.base import Disk
 from kudu_storage.common.disk_errors import is_loss
 from kudu_storage.common.hybrid_time import now
 from kudu_storage.errors import (

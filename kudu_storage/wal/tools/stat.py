@@ -5,7 +5,7 @@ import os
 from dataclasses import dataclass, field
 from typing import Any
 
-from kudu_storage._native.wal.entry import EntryTally
+from kudu_storage._native.wal import EntryTally
 from kudu_storage.common.hybrid_time import to_micros
 from kudu_storage.wal.consumer_positions import ConsumerLag, consumer_files, lags_of
 from kudu_storage.wal.report import Problem, SegmentReport

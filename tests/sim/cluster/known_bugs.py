@@ -40,8 +40,8 @@ _bug("forgotten_clock", "A restarted server forgets how far its hybrid clock was
 _bug("reused_ids", "Bootstrap takes the counter of an auto-incrementing column from the live rows.",
      ("kudu_storage/local_replica/replicated/recovery.py", "    recovered.rows.share()\n", """\
     recovered.rows.share()
-    from kudu_storage._native.applying.proposals import highest_number
-    from kudu_storage._native.rows.layout import RowLayout
+    from kudu_storage._native.tablet import highest_number
+    from kudu_storage._native.rows import RowLayout
     from kudu_storage.tablet.scans.scanner import scan_view
     if names := [column.name for column in rows.schema if column.auto_incrementing]:
         blocks_of_ids = scan_view(rows.view, RowLayout(rows.schema.project(names)), rows.latest())

@@ -18,7 +18,7 @@ from types import SimpleNamespace
 from typing import Any, NamedTuple
 
 from kudu_storage.rpc.connection import Call, ClientConnection, Reply
-from kudu_storage.rpc.core.stream import Outgoing
+from kudu_storage.rpc.core._native import Outgoing
 from kudu_storage.rpc.core.values import ClientState
 from sim.cluster import journal, moments
 from sim.cluster.world import LATENCY_S, note, now

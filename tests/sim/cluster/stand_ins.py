@@ -15,7 +15,7 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import rsa
 
 from kudu_servers.base import lifecycle, memory
-from kudu_storage.local_replica.replicated import _log_applier
+from kudu_storage._native import tablet as native_tablet
 from kudu_storage.process import machine_cores
 from kudu_storage.tablet.scans import served_scan
 
@@ -58,7 +58,7 @@ def install() -> None:
     memory.default_budget_bytes = memory.machine_bytes = lambda: 1 << 30
     lifecycle.ProcessMemory = lambda: None
     served_scan.RESIDENT_BYTES_MAX = 0      # what the kernel has cached
-    _log_applier.RESIDENT_BYTES_MAX = 1     # likewise
+    native_tablet.RESIDENT_BYTES_MAX = 1     # likewise
     os.statvfs, fcntl.flock = _statvfs, _flock
     platform.node = socket.gethostname
     # Generating and validating an RSA key takes as much CPU time as a minute of the whole cluster.

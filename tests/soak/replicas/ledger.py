@@ -22,7 +22,7 @@ from support.replicas.replica_process import serve_lines
 
 from consensus import RaftReplica, StateMachine
 from consensus.raft.configuration import Config
-from kudu_storage._native.wal.operations import Operation
+from kudu_storage._native.wal import Operation
 
 _HEAD = struct.Struct("<II")
 

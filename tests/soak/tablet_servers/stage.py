@@ -12,8 +12,7 @@ from support.real_kudu.oracle import MiniCluster, Server
 from support.waiting import until_result
 
 import kudu_storage.client as kudu
-from kudu_storage._native.columns.kudu_rowwise import decode_rowwise
-from kudu_storage._native.rows.request import RowBatch
+from kudu_storage._native.rows import RowBatch, decode_rowwise
 from kudu_storage.admin.single_server import SingleServer
 from kudu_storage.client import aio
 from kudu_storage.client.cluster.addresses import parse_addresses

@@ -8,8 +8,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from kudu_storage._native.base.disk import Disk
-from kudu_storage._native.testing.recording_disk import RecordingDisk
+from kudu_storage._native.base import Disk
+from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.errors import KuduStorageError, NoSpace, NoSuchBlock
 from kudu_storage.fs.blocks import BlockOptions, open_block_manager
 from kudu_storage.fs.blocks.directories import create_directories

@@ -13,7 +13,7 @@ from typing import Any
 
 from hypothesis import strategies as st
 
-from kudu_storage._native.columns.block import ColumnBlock, Value
+from kudu_storage._native.rows import ColumnBlock, Value
 from kudu_storage.schema import types
 from kudu_storage.schema.schema import ColumnSchema, Schema
 

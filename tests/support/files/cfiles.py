@@ -27,12 +27,9 @@ import crcmod.predefined
 import lz4.block
 from support.fixtures import fixtures_root
 
-from kudu_storage._native.base.disk import Disk
-from kudu_storage._native.cfile.block_sink import BlockSink
-from kudu_storage._native.cfile.cursor import ColumnCursor
-from kudu_storage._native.cfile.reader import CFileReader
-from kudu_storage._native.cfile.writer import CFileWriter
-from kudu_storage._native.columns.block import ColumnBlock
+from kudu_storage._native.base import Disk
+from kudu_storage._native.rows import ColumnBlock
+from kudu_storage._native.stores import BlockSink, CFileReader, CFileWriter, ColumnCursor
 from kudu_storage.fs.files.memory_file import create_memory_file
 from kudu_storage.fs.files.pb_container import read_container
 from kudu_storage.protos import message_class

@@ -16,7 +16,7 @@ from support.files.crash_disk import Call
 
 import kudu_storage.client as kudu
 from kudu_storage import Tablet
-from kudu_storage._native.testing.recording_disk import RecordingDisk
+from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.fs.files import server_keys
 
 KEY, OTHER_KEY = bytes(range(32)), bytes(range(32, 64))

@@ -14,7 +14,7 @@ from consensus.raft.inputs import LogDurable, SendFailed, Sent, Start, Tick
 from consensus.raft.messages import Kind, Message, Run, UpdateRequest
 from consensus.raft.state import Recovered
 from consensus.transport import Endpoint, IncomingCall, LogBatches, Operations
-from kudu_storage._native.messages.consensus_ops import ops_field, split_request
+from consensus.transport._native import ops_field, split_request
 from kudu_storage.protos import message_class
 
 OPS_PER_REQUEST_MAX = 50

@@ -12,7 +12,7 @@ from support.waiting import WAIT_S, until
 
 from consensus import MemoryNetwork, RaftReplica, StateMachine
 from consensus.raft import Timing
-from kudu_storage._native.wal.operations import Operation
+from kudu_storage._native.wal import Operation
 
 MS = 1000
 # Short enough for tests, long enough that a busy machine does not look like a dead leader.

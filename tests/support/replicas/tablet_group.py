@@ -17,7 +17,7 @@ from kudu_servers.tablet_replica.bootstrap import open_tablet
 from kudu_servers.tablet_replica.replicated import ReplicatedTablet
 from kudu_servers.tablet_replica.shared import Shared, TabletOptions
 from kudu_servers.tserver.writes import write_handler
-from kudu_storage.common.hybrid_clock import HybridClock
+from kudu_storage._native.base import HybridClock
 from kudu_storage.fs.consensus_metadata import write_consensus_metadata
 from kudu_storage.fs.file_system import format_file_system, server_instance
 from kudu_storage.fs.roots import server_roots

@@ -13,8 +13,8 @@ from consensus.raft.effects import Role
 from consensus.raft.refusals import Refusal
 from consensus.raft.status import Status
 from consensus.transport import Endpoint, TransportOptions
+from consensus.transport._native import IncomingCall
 from consensus.transport.codes import CopyDenial
-from consensus.transport.fast_path_wire import IncomingCall
 from consensus.transport.ports import CopyRequest
 from kudu_storage.common.opid import OpId
 

@@ -13,9 +13,8 @@ from consensus.transport.codes import AppStatus, TabletError, TabletRefusal
 from kudu_servers.tablet_replica.counts import ScanCounts
 from kudu_servers.tserver.scans import ScanOptions, ScanService
 from kudu_storage import Tablet
-from kudu_storage._native.columns.kudu_columnar import decode_columnar
-from kudu_storage._native.columns.kudu_rowwise import decode_rowwise
-from kudu_storage.common.hybrid_clock import HybridClock
+from kudu_storage._native.base import HybridClock
+from kudu_storage._native.rows import decode_columnar, decode_rowwise
 from kudu_storage.errors import RemoteError
 from kudu_storage.rpc import (
     Answer,

@@ -9,8 +9,7 @@ from hypothesis import strategies as st
 from support.files.blocks import column
 from support.models import delta_twin as twin
 
-from kudu_storage._native.columns.block import ColumnBlock
-from kudu_storage._native.rows.mvcc import Snapshot
+from kudu_storage._native.rows import ColumnBlock, Snapshot
 from kudu_storage.schema.schema import Schema
 
 SCHEMA = Schema((

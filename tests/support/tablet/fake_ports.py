@@ -5,7 +5,7 @@ import asyncio
 from collections.abc import Sequence
 from typing import Any
 
-from consensus.member.clock import LoopClock
+from consensus.member._native import LoopClock
 from consensus.member.driver import Driver
 from consensus.member.ports import Slice
 from consensus.raft import Config, Raft, Recovered, Run, Timing, voters

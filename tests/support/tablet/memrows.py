@@ -6,10 +6,9 @@ from collections.abc import Sequence
 from support.models import delta_twin as twin
 from support.wal.crafted_log import write_request
 
-from kudu_storage._native.applying.applier import Applier
-from kudu_storage._native.applying.logged_writes import LoggedWrites
-from kudu_storage._native.memrowset.memrowset import MemRowSet
-from kudu_storage._native.rows.layout import RowLayout
+from kudu_storage._native.rows import RowLayout
+from kudu_storage._native.stores import MemRowSet
+from kudu_storage._native.tablet import Applier, LoggedWrites
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.schema import Schema
 

@@ -17,14 +17,10 @@ from support.models import delta_twin as twin
 from support.tablet import delta_rows
 from support.tablet.memrows import OPS, MemRows
 
-from kudu_storage._native.base.disk import Disk
-from kudu_storage._native.cfile.cursor import ColumnCursor
-from kudu_storage._native.deltas.change_list import DeltaRun, encode_change
-from kudu_storage._native.deltas.memstore import DeltaMemStore
-from kudu_storage._native.memrowset.row_scan import RowScan
-from kudu_storage._native.rewrites.memrowset_flush import MissedChanges
-from kudu_storage._native.rows.layout import RowLayout
-from kudu_storage._native.rows.mvcc import Snapshot
+from kudu_storage._native.base import Disk
+from kudu_storage._native.rows import RowLayout, Snapshot
+from kudu_storage._native.stores import ColumnCursor, DeltaMemStore, DeltaRun, RowScan, encode_change
+from kudu_storage._native.tablet import MissedChanges
 from kudu_storage.fs.blocks import BlockManager, BlockOptions, open_block_manager
 from kudu_storage.fs.blocks.directories import create_directories
 from kudu_storage.fs.superblock import TYPE

@@ -4,7 +4,7 @@ from __future__ import annotations
 from support.replicas.tablet_group import lay_out, rows_of
 from support.tablet.write_requests import SCHEMA, TABLET
 
-from kudu_storage.common.hybrid_clock import HybridClock
+from kudu_storage._native.base import HybridClock
 from kudu_storage.common.hybrid_time import from_micros
 from kudu_storage.fs.consensus_metadata import read_consensus_metadata, write_consensus_metadata
 from kudu_storage.fs.file_system import format_file_system, server_instance

@@ -1,8 +1,7 @@
 """Rows with cells that only Kudu and earlier releases accept."""
 from __future__ import annotations
 
-from kudu_storage._native.columns.arrow import ArrowStream
-from kudu_storage._native.columns.block import ColumnBlock
+from kudu_storage._native.rows import ArrowStream, ColumnBlock
 
 
 def as_scanned(schema, **columns):

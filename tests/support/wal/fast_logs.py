@@ -7,7 +7,7 @@ import pytest
 from support.waiting import wait_until
 
 from kudu_storage import Log
-from kudu_storage._native.testing.recording_disk import RecordingDisk
+from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.wal.log import local
 
 _TRIES = 20

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Any
 
 from kudu_storage import Log
-from kudu_storage._native.testing.recording_disk import RecordingDisk
+from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import NoSpace
 from kudu_storage.protos import message_class

@@ -10,7 +10,7 @@ from typing import Any
 
 from support.wal import wal_format as spec
 
-from kudu_storage._native.wal.segment import SegmentScanner
+from kudu_storage._native.wal import SegmentScanner
 from kudu_storage.fs.files.memory_file import create_memory_file
 from kudu_storage.wal.reader import Segment, list_segments, open_segment
 

@@ -16,8 +16,8 @@ from functools import partial
 import pytest
 
 from kudu_servers.base.event_loop import ServerLoop
-from kudu_storage._native.base.follow_ups import follow_up
-from kudu_storage.rpc.core.stream import Outgoing
+from kudu_storage._native.base import follow_up
+from kudu_storage.rpc.core._native import Outgoing
 from kudu_storage.rpc.event_loop import EventLoop
 from kudu_storage.rpc.link import SocketLink
 

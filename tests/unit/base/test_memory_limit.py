@@ -16,8 +16,7 @@ from kudu_servers.base.flags import Flags
 from kudu_servers.base.process_memory import Usage
 from kudu_servers.tablet_replica.memory_gate import HOLD_S
 from kudu_storage import Log
-from kudu_storage._native.base import buffer_pool
-from kudu_storage._native.cfile.block_cache import BlockCache
+from kudu_storage._native.stores import BlockCache
 from kudu_storage.common.limits import MIB
 from kudu_storage.process import control_groups
 from kudu_storage.tablet.maintenance.policies import Policy
@@ -58,8 +57,8 @@ class Server:
 
 @pytest.fixture(autouse=True)
 def untouched_allocators(monkeypatch):
-    monkeypatch.setattr(memory, "arena", SimpleNamespace(spare_bytes=int, drop_spare_chunks=int, recycle_chunks=int))
-    monkeypatch.setattr(memory, "buffer_pool", SimpleNamespace(limit_kept=int))
+    for name in "spare_chunk_bytes", "drop_spare_chunks", "recycle_chunks", "limit_kept_buffers":
+        monkeypatch.setattr(memory, name, int)
     monkeypatch.setattr(memory.MemoryLimit, "_run", lambda *_: asyncio.sleep(0))
 
 
@@ -307,8 +306,7 @@ def test_an_idle_server_returns_its_pooled_buffers_to_the_kernel(tmp_path, monke
     trims = []
     monkeypatch.setattr(memory.MemoryLimit, "_run", RUN)
     monkeypatch.setattr(memory, "in_thread", in_thread)
-    monkeypatch.setattr(memory, "heap", SimpleNamespace(trim_malloc=lambda: trims.append(None)))
-    vars(memory.buffer_pool).update(kept_bytes=buffer_pool.kept_bytes, drop_all=buffer_pool.drop_all)
+    monkeypatch.setattr(memory, "trim_malloc", lambda: trims.append(None))
     with Log.open(tmp_path, create=True) as log:
         log.append(bytes(2 * MIB)).wait()
     del log

@@ -14,19 +14,19 @@ from support.servers.master_stage import Stage
 from support.waiting import in_loop, until
 
 import kudu_storage.client as kudu
-from consensus.member.clock import elapsed_us
+from consensus.member._native import elapsed_us
 from consensus.transport import krpc
 from kudu_servers.base import generic
 from kudu_servers.base import server as base
 from kudu_servers.tserver import clock_check
 from kudu_servers.tserver.server import TabletServer
 from kudu_storage import Log
+from kudu_storage._native.base import HybridClock, system_us
 from kudu_storage.admin.health import judge
 from kudu_storage.admin.survey import SurveySettings, survey
 from kudu_storage.client.cluster.addresses import Address
 from kudu_storage.client.cluster.cluster import Cluster
-from kudu_storage.common.hybrid_clock import AHEAD_US_MAX, HybridClock, system_us
-from kudu_storage.common.hybrid_time import from_micros, to_micros
+from kudu_storage.common.hybrid_time import AHEAD_US_MAX, from_micros, to_micros
 from kudu_storage.errors import ClusterError, RemoteError
 
 pytestmark = pytest.mark.simulated

@@ -22,7 +22,7 @@ from kudu_servers.base import space
 from kudu_servers.tablet_manager import backoff, files
 from kudu_servers.tablet_manager.backoff import Backoff, is_transient
 from kudu_servers.tablet_manager.replica import State
-from kudu_storage._native.testing.recording_disk import RecordingDisk
+from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import (
     BadChecksum,

@@ -11,7 +11,7 @@ from click.testing import CliRunner, Result
 from support.files.block_store import content
 from support.files.containers import SUPERBLOCK, one_file
 
-from kudu_storage._native.testing.recording_disk import RecordingDisk
+from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.cli.flags import to_gnu_spelling
 from kudu_storage.cli.main import main, root
 from kudu_storage.cli.table import human_bytes, table_text

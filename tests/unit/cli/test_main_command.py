@@ -13,7 +13,7 @@ import pytest
 from support.files.containers import CMETA, REPLAY, one_file
 
 from kudu_storage import __version__
-from kudu_storage._native.base import crc32c
+from kudu_storage._native.base import crc32c_engine, crc32c_engines
 from kudu_storage.cli.main import COMMANDS
 
 HEAVY = ("google", "pyarrow", "pandas", "polars", "numpy", "asyncio", "ssl", "lz4", "cramjam", "crcmod",
@@ -108,7 +108,7 @@ def test_output_does_not_depend_on_the_locale() -> None:
 def test_info_as_json_names_version_build_engines_and_packages() -> None:
     found = json.loads(run("info", "--format", "json").stdout)
     assert found["version"] == __version__
-    assert found["crc32c_engine"] == crc32c.engine() and found["crc32c_engine"] in crc32c.engines()
+    assert found["crc32c_engine"] == crc32c_engine() and found["crc32c_engine"] in crc32c_engines()
     assert found["build"]["compiler"].split()[0] in ("gcc", "clang", "unknown")
     assert found["build"]["cython"].count(".") == 2 and isinstance(found["build"]["debug"], bool)
     assert found["python"].endswith(".".join(map(str, sys.version_info[:3])))

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from kudu_storage import Log
-from kudu_storage._native.testing.recording_disk import RecordingDisk
+from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.errors import BadChecksum
 from kudu_storage.replay import replay
 from kudu_storage.wal.reader import open_segment

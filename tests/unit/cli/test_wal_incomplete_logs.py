@@ -18,7 +18,7 @@ from support.wal import wal_format as spec
 import kudu_storage.client as kudu
 from consensus.transport.client_wire import REQUEST_HEADER, REQUEST_PREFIX
 from kudu_storage import Log, Tablet
-from kudu_storage._native.wal.entry import parse_batch
+from kudu_storage._native.wal import parse_batch
 from kudu_storage.cli.wal import wal
 from kudu_storage.protos import pb
 from kudu_storage.wal.reader import open_segment

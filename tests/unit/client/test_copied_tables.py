@@ -3,7 +3,7 @@ from __future__ import annotations
 
 import pytest
 
-from kudu_storage._native.columns.generated import generated_block
+from kudu_storage._native.rows import generated_block
 from kudu_storage.admin.placement import PlacedTablet
 from kudu_storage.admin.table_copy import partitions_of, throttled, with_gaps_filled
 from kudu_storage.client.cluster.partitioning import HashLevel, KeyRange, Partitions

@@ -3,7 +3,7 @@ from __future__ import annotations
 
 import pytest
 
-from kudu_storage._native.rows.request import RowBatch
+from kudu_storage._native.rows import RowBatch
 from kudu_storage.client.cluster.tables import TableInfo
 from kudu_storage.client.cluster.writer import Refused
 from kudu_storage.client.refused_rows import refused_rows

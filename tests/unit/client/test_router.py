@@ -7,8 +7,7 @@ from itertools import pairwise, product
 
 import pytest
 
-from kudu_storage._native.rows.request import RowBatch
-from kudu_storage._native.rows.router import Router
+from kudu_storage._native.rows import Router, RowBatch
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.schema.builder import schema_builder
 from kudu_storage.schema.partition import HashDimension, PartitionSchema

@@ -7,9 +7,7 @@ import pytest
 from support.effort import tries
 from support.tablet.scanned_table import every_type, record
 
-from kudu_storage._native.columns.block import ColumnBlock
-from kudu_storage._native.columns.kudu_rowwise import RowwiseEncoder
-from kudu_storage._native.rows.wanted_keys import RowLookup
+from kudu_storage._native.rows import ColumnBlock, RowLookup, RowwiseEncoder
 from kudu_storage.client.cluster.tablet_scan import block_of, projection_of
 from kudu_storage.client.cluster.wire_predicates import put_keys
 from kudu_storage.protos import pb

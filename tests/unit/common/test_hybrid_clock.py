@@ -8,8 +8,8 @@ from collections.abc import Callable, Iterator
 import pytest
 from support.racing import together
 
-from kudu_storage.common.hybrid_clock import AHEAD_US_MAX, HybridClock
-from kudu_storage.common.hybrid_time import TIMESTAMP_MAX, from_micros
+from kudu_storage._native.base import HybridClock
+from kudu_storage.common.hybrid_time import AHEAD_US_MAX, TIMESTAMP_MAX, from_micros
 
 SECOND_US = 1_000_000
 BEGIN_US = 1000 * SECOND_US

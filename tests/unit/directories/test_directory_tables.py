@@ -14,7 +14,7 @@ from support.wal import wal_format
 import kudu_storage.client as kudu
 from kudu_servers.local import LocalCluster
 from kudu_storage import Tablet
-from kudu_storage._native.columns.row_checksum import checksum
+from kudu_storage._native.rows import checksum
 from kudu_storage.common.opid import OpId
 from kudu_storage.directories import Directories
 from kudu_storage.directories.replicas import LogEnd, committed_index

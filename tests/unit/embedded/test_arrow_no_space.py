@@ -13,7 +13,7 @@ import pytest
 
 import kudu_storage.client as kudu
 from kudu_storage import Tablet
-from kudu_storage._native.testing.recording_disk import RecordingDisk
+from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.errors import KuduStorageError, NoSpace
 
 ROWS = 40_000       # more than a batch has

@@ -17,7 +17,7 @@ from support.tablet.accounts import accounts_schema, balances, new_accounts
 
 import kudu_storage.client as kudu
 from kudu_storage import Tablet
-from kudu_storage._native.testing.recording_disk import RecordingDisk
+from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.errors import (
     BadFormat,
     ConditionFailed,

@@ -18,7 +18,7 @@ from support.waiting import WAIT_S, wait_until
 
 import kudu_storage.client as kudu
 from kudu_storage import Tablet
-from kudu_storage._native.testing.recording_disk import RecordingDisk
+from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.changes import Checkpoint, Deleted
 from kudu_storage.common import retention_clock
 from kudu_storage.embedded.expiry import clock, passes, thread

@@ -13,7 +13,7 @@ from support.waiting import wait_until
 
 import kudu_storage
 from kudu_storage import Tablet, archive, schema_of
-from kudu_storage._native.testing.recording_disk import RecordingDisk
+from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.background import threads
 from kudu_storage.changes import Upserted
 from kudu_storage.cli.main import root

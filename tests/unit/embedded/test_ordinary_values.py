@@ -13,8 +13,8 @@ import pytest
 
 import kudu_storage.client as kudu
 from kudu_storage import Tablet
-from kudu_storage._native.columns.arrow_numbers import converted
-from kudu_storage._native.encoding.numbers import float_text
+from kudu_storage._native.base import float_text
+from kudu_storage._native.rows import converted
 from kudu_storage.admin.json_values import cells_of
 from kudu_storage.client.cluster.tables import TableInfo
 from kudu_storage.client.open_table import OpenTable

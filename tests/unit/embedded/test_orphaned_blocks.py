@@ -12,7 +12,7 @@ import pytest
 from support.files.block_store import data_roots
 
 from kudu_storage import Tablet
-from kudu_storage._native.base.disk import Disk
+from kudu_storage._native.base import Disk
 from kudu_storage.fs.blocks import open_block_manager
 from kudu_storage.fs.blocks import unfinished as notes
 from kudu_storage.fs.blocks.directories import open_directories

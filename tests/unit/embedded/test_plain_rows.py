@@ -7,7 +7,7 @@ import itertools
 import pytest
 
 from kudu_storage import Tablet, schema_of
-from kudu_storage._native.rows.request import UNSET
+from kudu_storage._native.rows import UNSET
 from kudu_storage.errors import InvalidArgument, KuduStorageError, RowErrors
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.table import row_lists

@@ -10,7 +10,7 @@ import pytest
 
 import kudu_storage.client as kudu
 from kudu_storage import Tablet
-from kudu_storage._native.testing.recording_disk import RecordingDisk
+from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.local_replica.lifecycle.read_times import AHEAD, FILE, ReadTimes
 from kudu_storage.replay import replay

@@ -13,7 +13,7 @@ from support.waiting import until
 
 import kudu_storage.client as kudu
 from kudu_storage import Tablet
-from kudu_storage._native.testing.recording_disk import RecordingDisk
+from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.errors import NoSpace, RowErrors, RowsNotWritten, WaitTimeout
 from kudu_storage.tablet.writes.session import Session
 

@@ -11,7 +11,7 @@ import pytest
 from support.waiting import WAIT_S, wait_until
 
 from kudu_storage import Tablet, schema_of
-from kudu_storage._native.testing.recording_disk import RecordingDisk
+from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.errors import InvalidArgument, NoSpace, OutcomeUnknown, RowErrors
 from kudu_storage.tablet.writes.session import Session
 

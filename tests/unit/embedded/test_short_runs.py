@@ -9,7 +9,7 @@ import pytest
 from support.sharing import people_schema
 
 from kudu_storage import Log, Tablet
-from kudu_storage._native.testing.recording_disk import RecordingDisk
+from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.embedded.backends import overdue
 from kudu_storage.fs.blocks import container_loader
 from kudu_storage.wal.log import backend as log_module

@@ -4,7 +4,7 @@ import itertools
 import pytest
 
 from kudu_storage import Tablet, schema_of
-from kudu_storage._native.rows.request import RowBatch
+from kudu_storage._native.rows import RowBatch
 from kudu_storage.embedded.backends.log_sink import WalSink
 from kudu_storage.errors import RowErrors, RowInvalid
 from kudu_storage.schema.keys import encode_key

@@ -20,7 +20,7 @@ from support.waiting import wait_for_scheduler
 
 import kudu_storage.client as kudu
 from kudu_storage import Tablet
-from kudu_storage._native.testing.recording_disk import RecordingDisk
+from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.embedded.backends import recovery
 from kudu_storage.errors import MemoryBackpressure, TabletClosed, Unsupported
 from kudu_storage.local_replica.lifecycle.maintained import SchedulerBudget

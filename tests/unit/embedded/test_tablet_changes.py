@@ -18,7 +18,7 @@ from support.waiting import in_loop
 import kudu_storage.client as kudu
 from kudu_servers.local.tables import schema_of
 from kudu_storage import Tablet
-from kudu_storage._native.scans.rowset import RowSetReader
+from kudu_storage._native.tablet import RowSetReader
 from kudu_storage.changes import Checkpoint, RangeDropped, Upserted
 from kudu_storage.changes.rounds import Layout, Rounds
 from kudu_storage.errors import CheckpointExpired, InvalidCheckpoint, TabletClosed, WrongType

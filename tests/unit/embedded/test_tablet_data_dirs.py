@@ -17,7 +17,7 @@ from click.testing import CliRunner
 from support.models.tablet_model import Model, check_rows, model_schema, random_operation, write_batch
 
 from kudu_storage import Tablet
-from kudu_storage._native.testing.recording_disk import RecordingDisk
+from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.cli.main import root as command
 from kudu_storage.errors import (
     DirectoryFailed,

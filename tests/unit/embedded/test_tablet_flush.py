@@ -19,7 +19,7 @@ from support.models.tablet_model import Model, check_rows, model_schema, random_
 from support.tablet.tablet_steps import STEPS
 
 from kudu_storage import Tablet
-from kudu_storage._native.rows.layout import RowLayout
+from kudu_storage._native.rows import RowLayout
 from kudu_storage.replay import replay
 from kudu_storage.schema.schema import Schema
 

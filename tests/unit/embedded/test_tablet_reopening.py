@@ -10,7 +10,7 @@ from support.files.crash_disk import CrashedDirectory, Fate
 from support.sharing import people_schema
 
 from kudu_storage import Tablet
-from kudu_storage._native.testing.recording_disk import RecordingDisk
+from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.errors import NoSpace
 from kudu_storage.tablet.maintenance.rowset_rewrite import Rewrite
 

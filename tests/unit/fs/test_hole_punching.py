@@ -4,7 +4,7 @@ import os
 
 import pytest
 
-from kudu_storage._native.testing.recording_disk import RecordingDisk
+from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.fs.blocks import open_block_manager
 from kudu_storage.fs.file_system import format_file_system
 from kudu_storage.fs.roots import server_roots

@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from kudu_storage import Log, Tablet
-from kudu_storage._native.base.lock_file import LockFile
+from kudu_storage._native.base import LockFile
 from kudu_storage.errors import DirectoryLocked, LogLocked
 from kudu_storage.fs.file_system import format_file_system
 from kudu_storage.fs.roots import server_roots
@@ -110,7 +110,7 @@ def test_a_childs_own_files_stay_open_when_it_lets_go_of_its_parents_log(tmp_pat
 
 def test_data_directories_are_locked_as_kudu_locks_them(tmp_path: Path) -> None:
     """By a record lock on the whole instance file, which fcntl() of any program sees."""
-    from kudu_storage._native.base.disk import Disk
+    from kudu_storage._native.base import Disk
     from kudu_storage.fs.blocks.directories import open_directories
 
     roots = server_roots(tmp_path / "server")

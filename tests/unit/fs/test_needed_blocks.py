@@ -12,7 +12,7 @@ from support.commands import run_ours
 from support.files.block_store import BlockScript, content, data_roots
 
 from kudu_storage import Tablet, schema_of
-from kudu_storage._native.testing.recording_disk import RecordingDisk
+from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.errors import DirectoryFailed, KuduStorageError
 from kudu_storage.fs.blocks import BlockOptions, open_block_manager
 from kudu_storage.fs.file_system import check_file_system, format_file_system

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 from support.files.block_store import data_roots
 
-from kudu_storage._native.testing.recording_disk import RecordingDisk
+from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.common.limits import KIB, MIB
 from kudu_storage.errors import DirectoryFailed
 from kudu_storage.fs.blocks import BlockManager, log_manager, open_block_manager
@@ -132,7 +132,7 @@ def test_slices_grow_on_a_slow_disk_but_not_for_one_stall() -> None:
 AWAITED = """
 import os, sys
 from kudu_storage import Log
-from kudu_storage._native.base.awaited import awaited_ago_s
+from kudu_storage._native.base import awaited_ago_s
 
 device = os.stat(sys.argv[1]).st_dev
 for durability, size in (("os", 10), ("interval:1ms", 10), ("fsync", 1 << 20), ("fsync", 10)):

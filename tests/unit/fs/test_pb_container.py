@@ -11,7 +11,7 @@ import pytest
 from click.testing import CliRunner, Result
 from support.files.containers import CMETA, SUPERBLOCK, container, crc32c, old_container, one_file, record, split
 
-from kudu_storage._native.testing.recording_disk import RecordingDisk
+from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.cli.pbc import pbc
 from kudu_storage.common.limits import PB_RECORD_BYTES_MAX
 from kudu_storage.errors import (

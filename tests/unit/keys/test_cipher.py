@@ -11,7 +11,7 @@ from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 from cryptography.hazmat.primitives.keywrap import aes_key_wrap
 from support.files.encryption import KEY, OTHER_KEY, key_file
 
-from kudu_storage._native.base.cipher import ServerKey, unwrap_key, wrap_key
+from kudu_storage._native.base import ServerKey, unwrap_key, wrap_key
 from kudu_storage.errors import BadFormat, InvalidArgument, MissingKey
 from kudu_storage.keys import read_key_file
 from kudu_storage.keys.key_text import parse_key, run_key_command

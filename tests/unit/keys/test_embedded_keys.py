@@ -28,7 +28,7 @@ from support.waiting import in_loop
 
 from consensus import RaftReplica
 from kudu_storage import Log, Tablet
-from kudu_storage._native.testing.recording_disk import RecordingDisk
+from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.directories import Directories
 from kudu_storage.errors import InvalidArgument, LogLocked, MissingKey, ViewOutdated, WrongKey
 from kudu_storage.fs.file_system import format_file_system

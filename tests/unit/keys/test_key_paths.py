@@ -11,7 +11,7 @@ from support.commands import run_ours, succeeds
 from support.files.encryption import KEY, OTHER_KEY, contents, filled_tablet, forget_keys, key_file
 
 from kudu_storage import Log, Tablet
-from kudu_storage._native.base.disk import Disk
+from kudu_storage._native.base import Disk
 from kudu_storage.errors import DiskError, MissingKey
 from kudu_storage.fs.files import kinds
 from kudu_storage.fs.files.key_providers import ClusterKey

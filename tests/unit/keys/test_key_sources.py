@@ -55,7 +55,7 @@ def test_a_certificate_file_without_end_is_refused_by_a_replica():
 def test_an_openssl_that_offers_no_aes_is_not_called_missing(tmp_path):
     (config := tmp_path / "only-base.cnf").write_text(
         "openssl_conf = init\n[init]\nproviders = providers\n[providers]\nbase = base\n[base]\nactivate = 1\n")
-    program = "from kudu_storage._native.base.cipher import ServerKey; ServerKey(bytes(32)).new_file()"
+    program = "from kudu_storage._native.base import ServerKey; ServerKey(bytes(32)).new_file()"
     done = subprocess.run([sys.executable, "-c", program], env={**os.environ, "OPENSSL_CONF": str(config)},
                           capture_output=True, text=True, check=False)
     assert "needs the algorithm AES-128-CTR" in done.stderr and str(config) in done.stderr

@@ -13,7 +13,7 @@ from support.servers.web_pages import MARKUP, Document, crawl, json_at, text_at
 from support.waiting import in_loop, until, until_result
 
 import kudu_storage.client as kudu
-from consensus.member.log_marks import LogMarks
+from consensus.member._native import LogMarks
 from consensus.member.peer_lag import lag
 from consensus.raft.progress import Progress
 from consensus.raft.status import PeerStatus
@@ -22,8 +22,8 @@ from kudu_servers.master import Master
 from kudu_servers.master.state import load_history, tservers
 from kudu_servers.master.views import overview  # noqa: F401  # It copies a constant that the tests patch.
 from kudu_servers.tserver.server import TabletServer
+from kudu_storage._native.base import Durations
 from kudu_storage.client import aio
-from kudu_storage.common.durations import Durations
 from kudu_storage.errors import CorruptionError
 from kudu_storage.protos import pb
 

@@ -20,7 +20,7 @@ from kudu_servers.master import Master
 from kudu_servers.master.group import host_port
 from kudu_servers.master.rules.entries import TabletState, copy_of
 from kudu_servers.master.rules.replication import Health
-from kudu_storage._native.testing.recording_disk import RecordingDisk
+from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.errors import (
     ConnectionLost,
     CorruptionError,

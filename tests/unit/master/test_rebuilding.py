@@ -9,7 +9,7 @@ from kudu_servers.master.offline_catalog import check_no_catalog, create_catalog
 from kudu_servers.master.rules.partitions import rules_message
 from kudu_servers.master.rules.rebuilding import Reported, rebuild
 from kudu_servers.master.state.sys_catalog import Entry, parse_entries
-from kudu_storage._native.testing.recording_disk import RecordingDisk
+from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.errors import ReplicaPresent
 from kudu_storage.fs.roots import server_roots
 from kudu_storage.protos import pb

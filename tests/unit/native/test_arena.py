@@ -8,7 +8,7 @@ import pytest
 from support.tablet.delta_rows import SCHEMA
 from support.tablet.memrows import MemRows
 
-from kudu_storage._native.base import arena
+from kudu_storage._native.base import arena_growth_bytes, drop_spare_chunks, recycle_chunks, spare_chunk_bytes
 from kudu_storage.common.limits import MIB
 from kudu_storage.schema.row_codec import RowOp
 
@@ -25,14 +25,14 @@ def filled():
 def test_freed_chunks_are_kept_only_on_request_and_then_reused():
     def change():
         gc.collect()
-        return (arena.grown_bytes() - before) // MIB, arena.spare_bytes() // MIB
+        return (arena_growth_bytes() - before) // MIB, spare_chunk_bytes() // MIB
 
     gc.collect()
-    arena.drop_spare_chunks()
-    before = arena.grown_bytes()
+    drop_spare_chunks()
+    before = arena_growth_bytes()
     filled()
     assert change() == (0, 0)
-    arena.recycle_chunks(6 * MIB)
+    recycle_chunks(6 * MIB)
     try:
         rows = [filled(), filled()]
         assert change() == (12, 0)
@@ -40,8 +40,8 @@ def test_freed_chunks_are_kept_only_on_request_and_then_reused():
         assert change() == (0, 6)
         rows.append(filled())
         assert change() == (6, 2)       # a first chunk is always a fresh one
-        arena.drop_spare_chunks(1)
+        drop_spare_chunks(1)
         assert change() == (6, 0)
     finally:
-        arena.recycle_chunks(0)
-        arena.drop_spare_chunks()
+        recycle_chunks(0)
+        drop_spare_chunks()

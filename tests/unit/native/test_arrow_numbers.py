@@ -7,8 +7,8 @@ from decimal import Decimal
 
 import pytest
 
-from kudu_storage._native.columns.arrow_numbers import converted
-from kudu_storage._native.encoding.numbers import float_text
+from kudu_storage._native.base import float_text
+from kudu_storage._native.rows import converted
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.schema import types
 from kudu_storage.schema.arrow_types import REALS, SIGNED, UNSIGNED, cell_words, decimal_of, type_words

@@ -14,8 +14,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from support.files.blocks import ALL_TYPES, SAMPLE_ROW, column, one_column, rows_of
 
-from kudu_storage._native.columns.arrow import ArrowStream
-from kudu_storage._native.columns.block import ColumnBlock
+from kudu_storage._native.rows import ArrowStream, ColumnBlock
 from kudu_storage.errors import BadFormat, InvalidArgument, Truncated
 from kudu_storage.schema.schema import Schema
 

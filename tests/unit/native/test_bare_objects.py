@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from kudu_storage._native.columns.block import ColumnBlock
+from kudu_storage._native.rows import ColumnBlock
 
 # In a process of its own, whose last line of output names what crashed it.
 USE_ALL = """

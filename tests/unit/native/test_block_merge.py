@@ -9,8 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from support.files.blocks import ALL_TYPES, column, rows_of
 
-from kudu_storage._native.columns.block import ColumnBlock
-from kudu_storage._native.columns.merge import BlockMerge, encoded_keys
+from kudu_storage._native.rows import BlockMerge, ColumnBlock, encoded_keys
 from kudu_storage.errors import Contradiction, InvalidArgument
 from kudu_storage.schema.keys import encode_key
 from kudu_storage.schema.schema import Schema

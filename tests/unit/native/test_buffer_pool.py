@@ -9,8 +9,8 @@ from collections.abc import Iterator
 import pytest
 from support.files.blocks import one_column
 
-from kudu_storage._native.base import buffer_pool
-from kudu_storage._native.deltas.change_list import DeltaCells
+from kudu_storage._native.base import drop_kept_buffers, kept_buffer_bytes
+from kudu_storage._native.stores import DeltaCells
 
 MIB = 1 << 20
 ROWS = 20_000       # of 8 bytes: above what is too small to be kept
@@ -18,9 +18,9 @@ ROWS = 20_000       # of 8 bytes: above what is too small to be kept
 
 @pytest.fixture(autouse=True)
 def empty() -> Iterator[None]:
-    buffer_pool.drop_all()
+    drop_kept_buffers()
     yield
-    buffer_pool.drop_all()
+    drop_kept_buffers()
 
 
 def numbers(start: int) -> object:
@@ -30,20 +30,20 @@ def numbers(start: int) -> object:
 @pytest.fixture
 def keeps() -> None:
     numbers(0)
-    if not buffer_pool.kept_bytes():
+    if not kept_buffer_bytes():
         pytest.skip("this build watches the end of each buffer's life and keeps none")
 
 
 @pytest.mark.usefixtures("keeps")
 def test_a_released_blocks_buffers_serve_the_next_one() -> None:
-    buffer_pool.drop_all()
+    drop_kept_buffers()
     numbers(0)
-    kept = buffer_pool.kept_bytes()
+    kept = kept_buffer_bytes()
     assert 8 * ROWS <= kept < 9 * ROWS + MIB
     block = numbers(1)
-    assert buffer_pool.kept_bytes() < 8 * ROWS
+    assert kept_buffer_bytes() < 8 * ROWS
     del block
-    assert buffer_pool.kept_bytes() == kept
+    assert kept_buffer_bytes() == kept
 
 
 @pytest.mark.usefixtures("keeps")
@@ -53,7 +53,7 @@ def test_blocks_of_deltas_reuse_the_buffers_that_they_give_to_the_pool() -> None
         for row in range(ROWS):
             cells.add(row, 1, b"\x02")      # a DELETE
         cells.take()
-        kept.append(buffer_pool.kept_bytes())
+        kept.append(kept_buffer_bytes())
     assert kept[2] == kept[1]
 
 
@@ -76,7 +76,7 @@ def test_the_memory_kept_by_the_pool_is_bounded() -> None:
     blocks = [one_column("BINARY", bytes(MIB), bytes(MIB), nullable=False) for _ in range(50)]
     assert len(blocks) == 50
     del blocks
-    assert buffer_pool.kept_bytes() <= 64 * MIB
+    assert kept_buffer_bytes() <= 64 * MIB
 
 
 @pytest.mark.slow
@@ -107,13 +107,13 @@ def test_a_forked_child_can_use_the_pool() -> None:
 
 @pytest.mark.usefixtures("keeps")
 def test_buffers_of_unused_sizes_are_evicted() -> None:
-    buffer_pool.drop_all()
+    drop_kept_buffers()
     blocks = [one_column("BINARY", bytes(3 * MIB), nullable=False) for _ in range(30)]
     del blocks
     pickled = pickle.dumps(numbers(0))
     for _ in range(3):
         blocks = [pickle.loads(pickled) for _ in range(160)]      # 25 MiB in buffers of another size
         del blocks
-    before = buffer_pool.kept_bytes()
+    before = kept_buffer_bytes()
     held = [pickle.loads(pickled) for _ in range(100)]
-    assert before - buffer_pool.kept_bytes() >= len(held) * 8 * ROWS
+    assert before - kept_buffer_bytes() >= len(held) * 8 * ROWS

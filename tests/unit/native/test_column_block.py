@@ -11,7 +11,7 @@ import pytest
 from hypothesis import given
 from support.files.blocks import ALL_TYPES, SAMPLE_ROW, one_column, rows_of
 
-from kudu_storage._native.columns.block import ColumnBlock
+from kudu_storage._native.rows import ColumnBlock
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.schema.schema import Schema
 

@@ -9,8 +9,8 @@ from hypothesis import strategies as st
 from support.models import delta_twin as twin
 from support.tablet.delta_rows import UNHURRIED
 
-from kudu_storage._native.columns.block import ColumnBlock
-from kudu_storage._native.deltas.change_list import (
+from kudu_storage._native.rows import ColumnBlock
+from kudu_storage._native.stores import (
     CELL_SCHEMA,
     DeltaCells,
     DeltaRun,

@@ -23,12 +23,8 @@ from support.tablet.delta_rows import (
     snapshots,
 )
 
-from kudu_storage._native.columns.block import ColumnBlock
-from kudu_storage._native.deltas.apply import DeltaApplier
-from kudu_storage._native.deltas.change_list import DeltaCells, DeltaRun, encode_change
-from kudu_storage._native.deltas.memstore import DeltaMemStore
-from kudu_storage._native.rows.layout import RowLayout
-from kudu_storage._native.rows.mvcc import Snapshot
+from kudu_storage._native.rows import ColumnBlock, RowLayout, Snapshot
+from kudu_storage._native.stores import DeltaApplier, DeltaCells, DeltaMemStore, DeltaRun, encode_change
 from kudu_storage.errors import BadFormat, InternalError, InvalidArgument
 
 ROWS = 12

@@ -9,11 +9,8 @@ from hypothesis import strategies as st
 from support.models import delta_twin as twin
 from support.tablet.delta_rows import SCHEMA, UNHURRIED, rows_block
 
-from kudu_storage._native.deltas.apply import DeltaApplier
-from kudu_storage._native.deltas.change_list import DeltaCells, DeltaRun, encode_change
-from kudu_storage._native.deltas.memstore import DeltaMemStore
-from kudu_storage._native.rows.layout import RowLayout
-from kudu_storage._native.rows.mvcc import Snapshot
+from kudu_storage._native.rows import RowLayout, Snapshot
+from kudu_storage._native.stores import DeltaApplier, DeltaCells, DeltaMemStore, DeltaRun, encode_change
 from kudu_storage.errors import BadFormat, InvalidArgument
 
 ROWS = 700      # three pages

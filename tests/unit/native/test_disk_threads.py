@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from kudu_storage._native.testing.recording_disk import RecordingDisk
+from kudu_storage._native.testing import RecordingDisk
 
 
 @pytest.mark.parametrize("kind", ["open", "write", "sync", "allocate", "punch_hole", "truncate", "rename", "unlink",

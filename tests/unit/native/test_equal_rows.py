@@ -9,8 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from support.files.blocks import ALL_TYPES, one_column, rows_of
 
-from kudu_storage._native.columns.block import ColumnBlock
-from kudu_storage._native.columns.equal_rows import equal_rows
+from kudu_storage._native.rows import ColumnBlock, equal_rows
 from kudu_storage.errors import InternalError
 from kudu_storage.schema.schema import Schema
 

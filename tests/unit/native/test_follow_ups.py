@@ -5,7 +5,7 @@ from functools import partial
 
 import pytest
 
-from kudu_storage._native.base.follow_ups import follow_up, with_follow_ups
+from kudu_storage._native.base import follow_up, with_follow_ups
 
 
 class Loop:

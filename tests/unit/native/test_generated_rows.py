@@ -6,7 +6,7 @@ from decimal import Decimal
 
 import pytest
 
-from kudu_storage._native.columns.generated import generated_block
+from kudu_storage._native.rows import generated_block
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.schema.schema import ColumnSchema, Schema
 from kudu_storage.schema.types import BY_NAME

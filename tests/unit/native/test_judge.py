@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 import pytest
 
-from kudu_storage._native.applying.judge import KNOWLEDGE, OUTCOMES, row_verdict
+from kudu_storage._native.tablet import KNOWLEDGE, OUTCOMES, row_verdict
 from kudu_storage.schema.row_codec import RowOp
 
 REFUSALS = {"present", "absent", "immutable", "nothing_set"}

@@ -9,8 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from support.locales import compile_locale
 
-from kudu_storage._native.columns.block import ColumnBlock, restored
-from kudu_storage._native.columns.kudu_text import kudu_text_pieces
+from kudu_storage._native.rows import ColumnBlock, kudu_text_pieces, restored
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.schema.cell_text import row_text
 from kudu_storage.schema.schema import ColumnSchema, Schema

@@ -14,14 +14,9 @@ from support.models import delta_twin as twin
 from support.tablet.delta_rows import SCHEMA, UNHURRIED, applied_of, cells_of, histories, snapshots
 from support.tablet.memrows import MemRows
 
-from kudu_storage._native.columns.block import ColumnBlock
-from kudu_storage._native.deltas.apply import DeltaApplier
-from kudu_storage._native.deltas.change_list import DeltaCells, DeltaRun
-from kudu_storage._native.memrowset.memrowset import MemRowSet
-from kudu_storage._native.memrowset.row_scan import RowScan
-from kudu_storage._native.rewrites.memrowset_flush import FlushScan, MissedChanges
-from kudu_storage._native.rows.layout import RowLayout
-from kudu_storage._native.rows.mvcc import Snapshot
+from kudu_storage._native.rows import ColumnBlock, RowLayout, Snapshot
+from kudu_storage._native.stores import DeltaApplier, DeltaCells, DeltaRun, MemRowSet, RowScan
+from kudu_storage._native.tablet import FlushScan, MissedChanges
 from kudu_storage.errors import InternalError, InvalidArgument
 from kudu_storage.schema.keys import encode_key
 from kudu_storage.schema.row_codec import RowOp
@@ -269,7 +264,7 @@ def test_a_flushed_rowset_reads_like_the_memrowset(rows: list[list[twin.Op]], fl
 
 
 def _renumbered(changes: list[twin.Change], first: int, count: int, undo: bool) -> DeltaRun:
-    from kudu_storage._native.deltas.change_list import encode_change
+    from kudu_storage._native.stores import encode_change
     cells = DeltaCells(undo=undo)
     for row, timestamp, kind, values in changes:
         if first <= row < first + count:

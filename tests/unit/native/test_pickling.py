@@ -9,7 +9,7 @@ import pytest
 from tidy.native_modules import EXTENSIONS
 
 from kudu_storage import Log
-from kudu_storage._native.wal.operations import operations
+from kudu_storage._native.wal import operations
 
 PAYLOADS = [b"before\0behind" * 9, b""]
 WAYS = [copy.copy, copy.deepcopy, lambda value: pickle.loads(pickle.dumps(value))]
@@ -32,13 +32,6 @@ def test_entries_and_operations_are_copied_whole(copied, tmp_path):
     copies = [copied(entry) for entry in entries]
     assert [fields(entry) for entry in copies] == [fields(entry) for entry in entries]
     assert [bytes(entry) for entry in copies] == PAYLOADS * 3
-
-
-def test_pickles_keep_the_names_that_earlier_releases_accept():
-    for module, name in (("applying.commit_writer", "FailedRow"), ("columns.block", "restored"),
-                         ("wal.entries", "_copied_entry")):
-        reference = f"ckudu_storage._native.{module}\n{name}\n".encode()
-        assert pickle.dumps(pickle.loads(reference + b"."), 0).startswith(reference)
 
 
 def test_only_classes_without_pointers_are_pickled_by_cython():

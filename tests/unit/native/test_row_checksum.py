@@ -8,9 +8,8 @@ from hypothesis import given
 from support.files.blocks import ALL_TYPES, SAMPLE_ROW, one_column, rows_of, truth_tables
 from support.fixtures import NO_RECORDINGS, fixtures_root
 
-from kudu_storage._native.base.crc32c import crc32c
-from kudu_storage._native.columns.block import ColumnBlock
-from kudu_storage._native.columns.row_checksum import checksum
+from kudu_storage._native.base import crc32c
+from kudu_storage._native.rows import ColumnBlock, checksum
 
 
 def plain_checksum(block: ColumnBlock) -> int:

@@ -9,9 +9,7 @@ from hypothesis import given
 from support.corruptions import CORRUPT_ROWS, ROWS, SCHEMA
 from support.files.blocks import ALL_TYPES, one_column, rows_of
 
-from kudu_storage._native.columns.block import ColumnBlock
-from kudu_storage._native.columns.row_checksum import checksum
-from kudu_storage._native.columns.row_hash import row_hash
+from kudu_storage._native.rows import ColumnBlock, checksum, row_hash
 from kudu_storage.table.row_digest import RowDigest
 
 MASK = 2**64 - 1

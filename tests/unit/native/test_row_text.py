@@ -21,9 +21,8 @@ from hypothesis import strategies as st
 from support.files.blocks import ALL_TYPES, SAMPLE_ROW, as_single, one_column, rows_of, truth_tables
 from support.fixtures import NO_RECORDINGS, fixtures_root
 
-from kudu_storage._native.columns.block import ColumnBlock
-from kudu_storage._native.columns.text import csv, csv_header, csv_pieces, jsonl, jsonl_pieces
-from kudu_storage._native.encoding.numbers import double_text, float_text
+from kudu_storage._native.base import double_text, float_text
+from kudu_storage._native.rows import ColumnBlock, csv_header, csv_pieces, csv_text, jsonl, jsonl_pieces
 from kudu_storage.errors import BadFormat, InvalidArgument
 from kudu_storage.schema.schema import ColumnSchema, Schema
 
@@ -100,7 +99,7 @@ def test_only_quotes_backslashes_and_control_characters_are_escaped(text: str) -
 def test_invalid_utf8_is_refused_unless_strings_are_written_as_binary(data: bytes) -> None:
     block = one_column("STRING", "a", text := data.decode("utf-8", "surrogateescape"))
     binary = one_column("BINARY", b"a", data)
-    for write, in_pieces in ((jsonl, jsonl_pieces), (csv, csv_pieces)):
+    for write, in_pieces in ((jsonl, jsonl_pieces), (csv_text, csv_pieces)):
         assert b"".join(in_pieces(block, 1, strings_as_binary=True)) == write(binary)
         if text != data.decode("utf-8", "replace"):
             with pytest.raises(BadFormat, match=r"column 'c'.*not UTF-8.*--strings-as-binary"):
@@ -124,7 +123,7 @@ def test_decimals_are_written_with_all_digits_of_their_scale(unscaled: int, scal
     value = Decimal((unscaled < 0, tuple(map(int, str(abs(unscaled)))), -scale))
     block = one_column("DECIMAL128", value, precision=38, scale=scale)
     assert single_cell(block) == f'"{value:f}"'
-    assert csv(block) == f"{value:f}\n".encode()
+    assert csv_text(block) == f"{value:f}\n".encode()
 
 
 @given(st.binary())
@@ -144,7 +143,7 @@ def test_rows_without_columns_are_empty_objects() -> None:
 
 def test_a_decimal_of_impossible_scale_is_refused() -> None:
     block = ColumnBlock.from_tuples(Schema((_scaled(-1),)), [])
-    for write in (jsonl, csv):
+    for write in (jsonl, csv_text):
         with pytest.raises(BadFormat, match="column 'c': a decimal cannot have scale -1"):
             write(block)
     with pytest.raises(BadFormat):
@@ -159,7 +158,7 @@ def _scaled(scale: int) -> ColumnSchema:
 def test_pieces_are_whole_rows_and_make_up_the_text(piece_bytes: int) -> None:
     block = ColumnBlock.from_tuples(ALL_TYPES, [(n, *SAMPLE_ROW[1:]) for n in range(50)])
     for pieces, whole in ((list(jsonl_pieces(block, piece_bytes)), jsonl(block)),
-                          (list(csv_pieces(block, piece_bytes)), csv(block))):
+                          (list(csv_pieces(block, piece_bytes)), csv_text(block))):
         assert b"".join(pieces) == whole
         assert all(piece.endswith(b"\n") for piece in pieces)
         assert len(pieces) == (50 if piece_bytes == 1 else 1 if piece_bytes == 10**6 else len(pieces))
@@ -174,7 +173,7 @@ def test_a_piece_of_no_bytes_is_refused() -> None:
 def test_csv_distinguishes_null_from_empty() -> None:
     schema = Schema((*one_column("INT8").schema, *_named("s", "STRING"), *_named("b", "BINARY")))
     block = ColumnBlock.from_tuples(schema, [(1, None, None), (None, "", b""), (2, "a", b"a")])
-    assert csv(block, True) == b'c,s,b\n1,,\n,"",""\n2,a,YQ==\n'
+    assert csv_text(block, True) == b'c,s,b\n1,,\n,"",""\n2,a,YQ==\n'
 
 
 def _named(name: str, kind: str) -> Sequence[ColumnSchema]:
@@ -185,9 +184,9 @@ def _named(name: str, kind: str) -> Sequence[ColumnSchema]:
 def test_csv_strings_read_back_by_the_standard_reader(rows: list[tuple[str, str]]) -> None:
     schema = Schema((*one_column("STRING").schema, *_named("d", "VARCHAR")))
     block = ColumnBlock.from_tuples(schema, rows)
-    raw = csv(block, raw_text=True).decode("utf-8")
+    raw = csv_text(block, raw_text=True).decode("utf-8")
     assert [tuple(row) for row in csv_module.reader(io.StringIO(raw, newline=""))] == rows
-    shown = [tuple(row) for row in csv_module.reader(io.StringIO(csv(block).decode("utf-8"), newline=""))]
+    shown = [tuple(row) for row in csv_module.reader(io.StringIO(csv_text(block).decode("utf-8"), newline=""))]
     assert not [cell for row in shown for cell in row
                 if cell.startswith(COMPUTED) and not re.fullmatch(r"[-+][\d.,]+", cell)]
     assert [tuple(re.sub(APOSTROPHE, "", cell) for cell in row) for row in shown] == rows
@@ -197,30 +196,30 @@ def test_csv_strings_read_back_by_the_standard_reader(rows: list[tuple[str, str]
                                   "\r=1", "'=1", "''-", "'+47"])
 def test_text_that_a_spreadsheet_would_compute_gets_an_apostrophe(text: str) -> None:
     for kind in ("STRING", "VARCHAR"):
-        [[cell]] = csv_module.reader(io.StringIO(csv(one_column(kind, text)).decode(), newline=""))
+        [[cell]] = csv_module.reader(io.StringIO(csv_text(one_column(kind, text)).decode(), newline=""))
         assert cell == f"'{text}"
-        [[cell]] = csv_module.reader(io.StringIO(csv(one_column(kind, text), raw_text=True).decode(), newline=""))
+        [[cell]] = csv_module.reader(io.StringIO(csv_text(one_column(kind, text), raw_text=True).decode(), newline=""))
         assert cell == text
     assert json.loads(single_cell(one_column("STRING", text))) == text
 
 
 @pytest.mark.parametrize("text", ["1-1", "a=b", "'", "'quoted'", " =1", "é", "'a-", "+4722334455", "-5", "-.5"])
 def test_ordinary_text_gets_no_apostrophe(text: str) -> None:
-    assert csv(one_column("STRING", text)).decode() == f"{text}\n"
+    assert csv_text(one_column("STRING", text)).decode() == f"{text}\n"
 
 
 def test_binary_whose_base64_begins_with_a_plus_sign_and_column_names_get_one_too() -> None:
     block = one_column("BINARY", b"\xf8", b"\xfb\xff", b"\xfc", b"\xf7")
-    assert csv(block) == b"'+A==\n'+/8=\n/A==\n9w==\n"
-    assert csv(block, raw_text=True) == b"+A==\n+/8=\n/A==\n9w==\n"
+    assert csv_text(block) == b"'+A==\n'+/8=\n/A==\n9w==\n"
+    assert csv_text(block, raw_text=True) == b"+A==\n+/8=\n/A==\n9w==\n"
     schema = Schema((*_named("=a", "INT8"), *_named("b", "INT8")))
     assert (csv_header(schema), csv_header(schema, raw_text=True)) == (b"'=a,b\n", b"=a,b\n")
 
 
 def test_negative_numbers_stay_numbers() -> None:
-    assert csv(one_column("INT32", -5)) == b"-5\n"
-    assert csv(one_column("DOUBLE", -0.5)) == b"-0.5\n"
-    assert csv(one_column("DECIMAL32", Decimal("-1.50"), precision=9, scale=2)) == b"-1.50\n"
+    assert csv_text(one_column("INT32", -5)) == b"-5\n"
+    assert csv_text(one_column("DOUBLE", -0.5)) == b"-0.5\n"
+    assert csv_text(one_column("DECIMAL32", Decimal("-1.50"), precision=9, scale=2)) == b"-1.50\n"
 
 
 @given(st.dates())
@@ -230,7 +229,7 @@ def test_negative_numbers_stay_numbers() -> None:
 @example(date(9999, 12, 31))
 @example(date(1, 1, 1))
 def test_dates_are_written_as_iso_8601(day: date) -> None:
-    assert csv(one_column("DATE", day)).decode() == f"{day.isoformat()}\n"
+    assert csv_text(one_column("DATE", day)).decode() == f"{day.isoformat()}\n"
 
 
 @given(st.datetimes(timezones=st.just(UTC)))
@@ -238,7 +237,7 @@ def test_dates_are_written_as_iso_8601(day: date) -> None:
 @example(datetime(9999, 12, 31, 23, 59, 59, 999999, UTC))
 @example(datetime(1, 1, 1, tzinfo=UTC))
 def test_times_are_written_as_iso_8601_in_utc_with_microseconds(moment: datetime) -> None:
-    text = csv(one_column("UNIXTIME_MICROS", moment)).decode()
+    text = csv_text(one_column("UNIXTIME_MICROS", moment)).decode()
     assert text == moment.replace(tzinfo=None).isoformat(timespec="microseconds") + "Z\n"
     assert datetime.fromisoformat(text.strip()) == moment
 
@@ -247,21 +246,21 @@ def test_times_are_written_as_iso_8601_in_utc_with_microseconds(moment: datetime
     ("DATE", -719163), ("DATE", 2932897), ("DATE", -2**31), ("UNIXTIME_MICROS", 2**63 - 1), ("UNIXTIME_MICROS", -2**63),
     ("UNIXTIME_MICROS", -62135596800000001), ("UNIXTIME_MICROS", 253402300800000000)])
 def test_what_lies_outside_the_years_1_to_9999_stays_the_stored_number(kind: str, stored: int) -> None:
-    assert csv(one_column(kind, stored)).decode() == f"{stored}\n"
+    assert csv_text(one_column(kind, stored)).decode() == f"{stored}\n"
 
 
 @pytest.mark.parametrize("text", ["a,b", 'say "x"', "two\nlines", "cr\rx", ""])
 def test_csv_quotes_only_what_needs_it(text: str) -> None:
-    assert csv(one_column("STRING", text)).decode() == '"' + text.replace('"', '""') + '"\n'
-    assert csv(one_column("STRING", "plain text")) == b"plain text\n"
+    assert csv_text(one_column("STRING", text)).decode() == '"' + text.replace('"', '""') + '"\n'
+    assert csv_text(one_column("STRING", "plain text")) == b"plain text\n"
 
 
 def test_csv_numbers_have_the_forms_of_the_json_and_dates_their_own() -> None:
     schema = Schema(ALL_TYPES.columns[:17])
-    text = csv(ColumnBlock.from_tuples(schema, [SAMPLE_ROW[:17]])).decode("utf-8")
+    text = csv_text(ColumnBlock.from_tuples(schema, [SAMPLE_ROW[:17]])).decode("utf-8")
     assert text == ('7,-128,300,-70000,9007199254740993,"é ""\n",true,0.1,1e+300,AP8=,2024-02-29T12:00:00.000005Z,'
                     '-12.30,5.0000,-0.0000000001,v,1969-12-31,\n')
-    assert csv(one_column("DOUBLE", math.nan, -math.inf)) == b"NaN\n-Infinity\n"
+    assert csv_text(one_column("DOUBLE", math.nan, -math.inf)) == b"NaN\n-Infinity\n"
 
 
 def test_csv_header_quotes_names() -> None:

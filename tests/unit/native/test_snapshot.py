@@ -5,7 +5,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kudu_storage._native.rows.mvcc import TIMESTAMP_END, Snapshot
+from kudu_storage._native.rows import TIMESTAMP_END, Snapshot
 from kudu_storage.errors import InvalidArgument
 
 SMALL = st.integers(0, 30)

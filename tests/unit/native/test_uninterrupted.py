@@ -13,9 +13,8 @@ import threading
 import pytest
 from support.interrupts import take_what_waits
 
-from kudu_storage._native.base.step_lock import StepCondition, StepLock
-from kudu_storage._native.base.uninterrupted import finalizer, interruptible, uninterrupted
-from kudu_storage._native.testing.line_interrupts import LineInterrupt
+from kudu_storage._native.base import StepCondition, StepLock, finalizer, interruptible, uninterrupted
+from kudu_storage._native.testing import LineInterrupt
 from kudu_storage.errors import CalledWithin
 
 

@@ -17,7 +17,7 @@ from support.waiting import in_loop, until
 from kudu_servers.node.adoption import adopt_tablet, check_not_a_tablet
 from kudu_servers.node.lone_catalog import rebuild_catalog
 from kudu_storage import Log, Tablet, backup_directory, schema_builder, schema_of
-from kudu_storage._native.testing.recording_disk import RecordingDisk
+from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.client import Partitioning
 from kudu_storage.common import hybrid_time
 from kudu_storage.common.opid import OpId

@@ -15,7 +15,7 @@ from support.waiting import in_loop, until_result
 from kudu_servers.pages.kudu_metrics.definitions import DEFINITIONS
 from kudu_servers.pages.kudu_metrics.histograms import QUANTILES, estimates_s, quantiles_s
 from kudu_servers.tserver.server import TabletServer
-from kudu_storage.common.durations import Durations
+from kudu_storage._native.base import Durations
 from kudu_storage.errors import ServerTooBusy
 
 ONE, TWO = tablet_id(1).decode(), tablet_id(2).decode()

@@ -11,7 +11,7 @@ from support.models.recovery_model import Life, rows_in
 from support.waiting import wait_until
 
 from kudu_storage import Tablet, backup_directory, rebuild, schema_of
-from kudu_storage._native.base.disk import Disk
+from kudu_storage._native.base import Disk
 from kudu_storage.cli.replay import replay as command
 from kudu_storage.cli.scrub import scrub
 from kudu_storage.errors import Contradiction, CorruptionError, OutdatedSuperblock, ViewOutdated

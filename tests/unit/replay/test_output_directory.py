@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from kudu_storage import Log, Tablet, backup_directory, rebuild, schema_of
-from kudu_storage._native.base.disk import Disk
+from kudu_storage._native.base import Disk
 from kudu_storage.errors import DirectoryLocked, InvalidArgument, KuduStorageError
 from kudu_storage.fs.files.permissions import Permissions
 from kudu_storage.replay import output_directory

@@ -9,7 +9,7 @@ import pytest
 from click.testing import CliRunner
 from support.files import stopped
 
-from kudu_storage._native.testing.recording_disk import RecordingDisk
+from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.cli.replay import replay
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import CorruptionError, InvalidArgument, KuduStorageError, NotFound

@@ -8,14 +8,13 @@ import pytest
 from support.wal import wal_format as spec
 from support.wal.crafted_log import KEY_AND_TEXT, CraftedLog, RowOperation, client_of, column, int64
 
-from kudu_storage._native.memrowset.memrowset import MemRowSet
-from kudu_storage._native.rows.layout import RowLayout
-from kudu_storage._native.wal.named_stores import NamedStores
-from kudu_storage._native.wal.segment import BatchChunk, SegmentScanner
+from kudu_storage._native.rows import RowLayout
+from kudu_storage._native.stores import MemRowSet
+from kudu_storage._native.tablet import DONE, Replayer
+from kudu_storage._native.wal import BatchChunk, NamedStores, SegmentScanner
 from kudu_storage.errors import DiskError, InvalidArgument
 from kudu_storage.protos import message_class
 from kudu_storage.replay import replay
-from kudu_storage.replay.log._replayer import DONE, Replayer
 from kudu_storage.replay.replayed_tablet import merged_scan
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.schema import Schema

@@ -3,7 +3,7 @@ from __future__ import annotations
 
 import pytest
 
-from kudu_storage.replay.log.rules import commit_verdict, replicate_verdict
+from kudu_storage._native.tablet import commit_verdict, replicate_verdict
 
 
 @pytest.mark.parametrize(("index", "verdict"), [

@@ -8,7 +8,7 @@ import pytest
 from support.tablet.scanned_table import write
 
 from kudu_storage import Tablet, client
-from kudu_storage._native.columns.row_checksum import checksum
+from kudu_storage._native.rows import checksum
 from kudu_storage.replay import replay
 
 ROWS = 31_000

@@ -7,10 +7,10 @@ from pathlib import Path
 import pytest
 from support.wal.crafted_log import KEY_AND_TEXT, CraftedLog, client_of, int64
 
-from kudu_storage._native.memrowset.memrowset import MemRowSet
-from kudu_storage._native.rows.layout import Projection, RowLayout
-from kudu_storage._native.wal.named_stores import NamedStores
-from kudu_storage.replay.log._replayer import CLIENT_SCHEMA, DONE, RELOAD, Replayer
+from kudu_storage._native.rows import Projection, RowLayout
+from kudu_storage._native.stores import MemRowSet
+from kudu_storage._native.tablet import CLIENT_SCHEMA, DONE, RELOAD, Replayer
+from kudu_storage._native.wal import NamedStores
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.wal.reader import open_segment
 

@@ -11,7 +11,7 @@ import pytest
 from support.wal.crafted_log import KEY_AND_TEXT, TABLET_ID, CraftedLog, client_of, column, int64
 
 from kudu_storage import Tablet
-from kudu_storage._native.cfile.block_cache import BlockCache
+from kudu_storage._native.stores import BlockCache
 from kudu_storage.directories import Directories
 from kudu_storage.errors import Unsupported
 from kudu_storage.fs.files.layout import find_tablet, find_tablets

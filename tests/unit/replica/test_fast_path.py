@@ -24,7 +24,7 @@ from consensus.raft.messages import RunElection, UpdateRequest
 from consensus.replica.spool import SpoolFile
 from consensus.transport import Endpoint
 from consensus.transport.snapshot_transfer import CopyingTransport
-from kudu_storage._native.testing.recording_disk import RecordingDisk
+from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.errors import LogPoisoned, ReplicaClosed, Timeout
 
 PACKAGES = (*(str(Path(package.__file__).parent) for package in (consensus, kudu_storage)), "<string>")

@@ -15,7 +15,7 @@ from support.waiting import in_loop, until, until_result
 
 import consensus
 from consensus import NotLeader, ReplicaClosed, ResultUnavailable, Timeout
-from consensus.replica import request_table
+from consensus.replica._native import Limits, RequestTable
 from consensus.replica.client_service import ClientService
 from consensus.transport.client_wire import REQUEST_HEADER, REQUEST_PREFIX, methods_of
 from kudu_storage.errors import InvalidArgument, NotFound, RequestRefused, Unsupported, WrongType
@@ -172,7 +172,7 @@ async def test_a_query_does_not_see_an_operation_that_is_partly_applied(tmp_path
 @in_loop
 async def test_clients_that_the_group_has_forgotten_go_on(tmp_path, monkeypatch):
     monkeypatch.setattr("consensus.replica.replica.RequestTable",
-                        lambda: request_table.RequestTable(request_table.Limits(2, 100), 1000))
+                        lambda: RequestTable(Limits(2, 100), 1000))
     async with Served(tmp_path, "a") as group:
         clients = [consensus.connect(group.peers) for _ in range(5)]
         assert [await client.apropose(b"x") for client in clients * 3] == list(range(1, 16))

@@ -12,8 +12,7 @@ from support.waiting import until
 from consensus.raft import Kind, Run, UpdateRequest, UpdateResponse, VoteRequest, VoteResponse
 from consensus.raft.refusals import UpdateError, VoteDenial
 from consensus.transport.wire import Operations
-from kudu_storage.common.hybrid_clock import AHEAD_US_MAX
-from kudu_storage.common.hybrid_time import from_micros
+from kudu_storage.common.hybrid_time import AHEAD_US_MAX, from_micros
 from kudu_storage.common.opid import MINIMUM_OPID, OpId
 
 SECOND_US = 1_000_000

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from consensus.member.metadata import make_directory
-from kudu_storage._native.base.disk import Disk
+from kudu_storage._native.base import Disk
 from kudu_storage.errors import DiskError
 
 

@@ -9,7 +9,7 @@ from support.tablet.fake_ports import Bench
 from support.virtual_time import run
 from support.waiting import until
 
-from consensus.member.rounds import Call
+from consensus.member._native import Call
 from consensus.raft import Kind, Run, UpdateRequest, UpdateResponse, VoteRequest, VoteResponse
 from consensus.raft.inputs import LogDurable, ReadBarrier, SendFailed
 from consensus.transport import LogBatches

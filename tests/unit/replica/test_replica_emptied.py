@@ -15,7 +15,7 @@ from consensus.replica.recovery import Found, first_config, open_replica, tablet
 from consensus.transport.extras import put_origin
 from consensus.transport.names import Names
 from kudu_storage import Log
-from kudu_storage._native.base.disk import Disk
+from kudu_storage._native.base import Disk
 from kudu_storage.errors import InvalidArgument, ReplicaClosed, RequestDenied, Timeout
 from kudu_storage.fs.consensus_metadata import read_consensus_metadata, write_consensus_metadata
 

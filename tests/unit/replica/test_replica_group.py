@@ -28,8 +28,8 @@ from consensus.raft import Change, ChangeType, MemberType, Role
 from consensus.replica.snapshots import StateSnapshot, encode
 from consensus.transport import snapshot_transfer
 from kudu_storage import Log
-from kudu_storage._native.testing.recording_disk import RecordingDisk
-from kudu_storage._native.wal.operations import Operation
+from kudu_storage._native.testing import RecordingDisk
+from kudu_storage._native.wal import Operation
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import BadFrame, CorruptionError, InvalidArgument, LogLocked
 from kudu_storage.wal.reader import list_segments, open_segment

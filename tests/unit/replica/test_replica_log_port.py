@@ -12,8 +12,7 @@ from typing import Any, cast
 import pytest
 from support.tablet.fake_ports import Bench
 
-from consensus.member._log_port import SLOW_DISK_S, SLOW_WRITE_S, Proposed
-from consensus.member.log_marks import LogMarks
+from consensus.member._native import SLOW_DISK_S, SLOW_WRITE_S, LogMarks, Proposed
 from consensus.member.log_port import Events, ReplicaLog
 from consensus.member.ports import Slice
 from consensus.raft import Config, Kind, Run, voters
@@ -22,9 +21,10 @@ from consensus.transport import LogBatches
 from consensus.transport.configs import config_record, record_config
 from consensus.transport.names import Names
 from kudu_storage import Log
-from kudu_storage._native.encoding import codec
-from kudu_storage._native.testing.recording_disk import RecordingDisk
-from kudu_storage._native.wal.operations import look, operations
+from kudu_storage._native import wal as native_wal
+from kudu_storage._native.base import compress
+from kudu_storage._native.testing import RecordingDisk
+from kudu_storage._native.wal import look, operations
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import InternalError
 
@@ -344,13 +344,13 @@ def test_an_append_fails_with_those_that_are_dropped_while_it_is_encoded(
         def write_and_compress(*arguments: Any) -> bytes:
             monkeypatch.undo()
             p.log.writer.pump()
-            return codec.compress(*arguments)
+            return compress(*arguments)
 
         p.propose(1, 1, b"a")
         await p.write()
         p.disk.fail("write", 1, errno.ENOSPC)
         p.propose(1, 2, b"lost")
-        monkeypatch.setattr(codec, "compress", write_and_compress)
+        monkeypatch.setattr(native_wal, "compress", write_and_compress)
         p.append(Run(1, 3, 3, kind), payload=Proposed([b"c"], 99) if kind is Kind.DATA else None)
         await p.write()
         assert p.notified == [1, "cut 1"] and [e.index for e in p.log.read()] == [1]

@@ -8,8 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from consensus.member.log_marks import MARKS_MAX, LogMarks
-from consensus.member.rounds import Call, Failure, Rounds
+from consensus.member._native import MARKS_MAX, Call, Failure, LogMarks, Rounds
 from kudu_storage.errors import Aborted, Timeout
 
 

@@ -13,12 +13,12 @@ from support.replicas.replica_group import Group, Register
 from support.waiting import until
 
 from consensus import StateMachine
-from consensus.member._log_port import Applicable
+from consensus.member._native import Applicable
 from consensus.replica.snapshot_manager import SnapshotManager
 from consensus.replica.snapshots import StateSnapshot, read_snapshot
 from consensus.replica.state_machine import MachineApplier
 from kudu_storage import Log
-from kudu_storage._native.base.disk import Disk
+from kudu_storage._native.base import Disk
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import ReplicaClosed
 

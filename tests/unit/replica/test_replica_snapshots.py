@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from consensus.replica.snapshots import CONFIG_BYTES_MAX, StateSnapshot, decode, encode, read_snapshot, write_snapshot
-from kudu_storage._native.base.disk import Disk
+from kudu_storage._native.base import Disk
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import CorruptionError, ForeignFile, LimitExceeded, NewerVersion, Truncated
 

@@ -13,7 +13,7 @@ from support.waiting import until
 
 from consensus import MemoryNetwork, RaftReplica, ReplicaClosed, Timeout, WithinStateMachine, WrongLoop
 from consensus.replica import threadsafe
-from kudu_storage._native.wal.operations import Operation
+from kudu_storage._native.wal import Operation
 from kudu_storage.errors import WrongType
 
 

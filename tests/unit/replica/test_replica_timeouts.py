@@ -5,7 +5,7 @@ import asyncio
 
 from support.virtual_time import run
 
-from consensus.member.rounds import TICKS_PER_S, Call, Timeouts
+from consensus.member._native import TICKS_PER_S, Call, Timeouts
 from kudu_storage.errors import Timeout
 
 

@@ -20,7 +20,7 @@ from consensus.transport.ports import CopyRequest
 from kudu_servers.tablet_manager.tombstone import Tombstone
 from kudu_servers.tablet_replica.coalesced_heartbeats import Heartbeats
 from kudu_servers.tablet_replica.transport import TabletTransport
-from kudu_storage.common.hybrid_clock import HybridClock
+from kudu_storage._native.base import HybridClock
 from kudu_storage.common.opid import OpId
 from kudu_storage.fs import Disk
 

@@ -5,9 +5,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from consensus.member._log_port import Applicable
+from consensus.member._native import Applicable
 from consensus.replica.state_machine import MachineApplier
-from kudu_storage._native.base.follow_ups import with_follow_ups
+from kudu_storage._native.base import with_follow_ups
 
 
 class Surroundings:

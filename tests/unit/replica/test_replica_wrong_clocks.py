@@ -12,8 +12,8 @@ from support.replicas.replica_group import Group
 from support.waiting import until
 
 from consensus import RaftReplica
-from consensus.member.clock import LoopClock
-from kudu_storage.common.hybrid_clock import HybridClock
+from consensus.member._native import LoopClock
+from kudu_storage._native.base import HybridClock
 
 pytestmark = pytest.mark.simulated
 

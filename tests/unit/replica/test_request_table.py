@@ -8,7 +8,7 @@ import pytest
 from support.effort import tries
 
 from consensus import ResultUnavailable
-from consensus.replica.request_table import Limits, RequestTable
+from consensus.replica._native import Limits, RequestTable
 from consensus.replica.snapshots import StateSnapshot, decode, encode
 from consensus.transport.client_wire import REQUEST_HEADER, REQUEST_PREFIX, STALE, result_of
 from kudu_storage.common.opid import OpId

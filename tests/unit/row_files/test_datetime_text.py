@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kudu_storage._native.row_files.moments import date_signs, moment
+from kudu_storage._native.row_files import date_signs, moment
 
 EPOCH = datetime.datetime(1970, 1, 1)
 DAY = datetime.timedelta(days=1)

@@ -13,7 +13,7 @@ import pytest
 from support.time_zones import local_zone
 
 import kudu_storage.client as kudu
-from kudu_storage._native.columns.block import ColumnBlock
+from kudu_storage._native.rows import ColumnBlock
 from kudu_storage.errors import InvalidArgument, MissingExtra, NotFound, RowFileError, WrongType
 from kudu_storage.row_files import ReadOptions, RowsFromFile, open_rows
 from kudu_storage.schema.schema import Schema
@@ -365,10 +365,10 @@ def test_rows_that_cannot_be_read_are_left_out_if_that_was_said(saved: Callable[
 def test_our_own_files_come_back_as_they_were(saved: Callable[..., Path]) -> None:
     from support.files.blocks import ALL_TYPES, SAMPLE_ROW
 
-    from kudu_storage._native.columns.text import csv, jsonl
+    from kudu_storage._native.rows import csv_text, jsonl
 
     block = ColumnBlock.from_tuples(ALL_TYPES, [SAMPLE_ROW, (8, *SAMPLE_ROW[1:16], *SAMPLE_ROW[1:16])])
-    for path in (saved(csv(block, header=True)), saved(jsonl(block), "rows.jsonl")):
+    for path in (saved(csv_text(block, header=True)), saved(jsonl(block), "rows.jsonl")):
         with open_rows(path, ALL_TYPES) as rows:
             assert [tuple(row.values()) for row in rows_of(rows)] == block.to_tuples()
 

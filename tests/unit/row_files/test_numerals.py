@@ -11,8 +11,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from support.effort import tries
 
-from kudu_storage._native.encoding.reals import double_of, float_of
-from kudu_storage._native.row_files.numerals import numeral, real, signs
+from kudu_storage._native.base import double_of, float_of
+from kudu_storage._native.row_files import numeral, real, signs
 
 POINT, COMMA, POINT_UNSURE, COMMA_UNSURE = 1, 2, 4, 8
 

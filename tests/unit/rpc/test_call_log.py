@@ -6,7 +6,7 @@ import asyncio
 from support.waiting import in_loop
 
 from kudu_storage import Log
-from kudu_storage.common.durations import BOUNDS_S, Durations
+from kudu_storage._native.base import BOUNDS_S, Durations
 from kudu_storage.rpc import CallRefused, Channel, Method, Server, Service, ServiceRegistry
 from kudu_storage.rpc.call_log import SLOW_CALLS_MAX, CallLog
 from kudu_storage.rpc.options import ServerOptions

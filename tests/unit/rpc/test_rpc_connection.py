@@ -12,7 +12,7 @@ import pytest
 from support.rpc.rpc_pair import ECHO, SERVICE, RawPeer, connect_raw, pair, turns, until
 from support.virtual_time import run
 
-from kudu_storage._native.base.timer_wheel import TimerWheel
+from kudu_storage._native.base import TimerWheel
 from kudu_storage.common.limits import KIB, MIB
 from kudu_storage.errors import (
     CallTimeout,
@@ -38,8 +38,8 @@ from kudu_storage.rpc import (
     connect,
 )
 from kudu_storage.rpc.connection import ClientConnection, State
+from kudu_storage.rpc.core._native import TICKS_PER_S
 from kudu_storage.rpc.core.framing import encode_error, encode_response, parse_request
-from kudu_storage.rpc.core.outbound_call import TICKS_PER_S
 from kudu_storage.rpc.link import SocketLink
 
 TICK_S = 1 / TICKS_PER_S

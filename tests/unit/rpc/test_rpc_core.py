@@ -17,7 +17,7 @@ from support.rpc.rpc_pair import ECHO, SERVICE, RawPeer, connect_raw, pair, raw_
 from support.virtual_time import run
 
 import kudu_storage
-from kudu_storage._native.base.follow_ups import follow_up, with_follow_ups
+from kudu_storage._native.base import follow_up, with_follow_ups
 from kudu_storage.errors import CallTimeout, ConnectionLost, InvalidArgument
 from kudu_storage.protos import message_class
 from kudu_storage.rpc import (

@@ -7,7 +7,7 @@ from support.rpc.authority import Authority
 from support.rpc.rpc_pair import turns
 from support.virtual_time import run
 
-from kudu_storage.rpc.core.stream import Outgoing
+from kudu_storage.rpc.core._native import Outgoing
 from kudu_storage.rpc.negotiation.tls import TlsSession, client_context
 from kudu_storage.rpc.tls_link import TlsLink
 

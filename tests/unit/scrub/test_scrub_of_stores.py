@@ -18,7 +18,7 @@ from support.files.scrubs import FAST, flip, halve, make_unreadable, problems_of
 from support.waiting import WAIT_S, wait_until
 
 from kudu_storage import Log, Tablet, schema_of
-from kudu_storage._native.testing.recording_disk import RecordingDisk
+from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.errors import InvalidArgument, NoSpace
 from kudu_storage.scrub.tablets import tablet_listing
 from kudu_storage.wal.scrub.items import problem_of

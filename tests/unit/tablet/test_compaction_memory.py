@@ -11,8 +11,7 @@ from support.allocated import IS_REPORTED, allocated_bytes
 
 import kudu_storage.client as kudu
 from kudu_storage import Tablet
-from kudu_storage._native.rows.layout import RowLayout
-from kudu_storage._native.rows.mvcc import Snapshot
+from kudu_storage._native.rows import RowLayout, Snapshot
 from kudu_storage.fs.blocks import BlockTransaction, open_block_manager
 from kudu_storage.fs.superblock import Superblock, read_superblock
 from kudu_storage.tablet.maintenance.compaction import MergeInput, RowSetCompaction, RowSetFiles

@@ -10,11 +10,8 @@ from typing import Any
 import pytest
 from support.files import stopped
 
-from kudu_storage._native.deltas.change_list import encode_change
-from kudu_storage._native.deltas.memstore import DeltaMemStore
-from kudu_storage._native.memrowset.memrowset import MemRowSet
-from kudu_storage._native.rows.layout import RowLayout
-from kudu_storage._native.rows.mvcc import Snapshot
+from kudu_storage._native.rows import RowLayout, Snapshot
+from kudu_storage._native.stores import DeltaMemStore, MemRowSet, encode_change
 from kudu_storage.errors import BadFormat, InvalidArgument
 from kudu_storage.fs.blocks import BlockManager, open_block_manager
 from kudu_storage.fs.superblock import Superblock, read_superblock

@@ -12,13 +12,10 @@ from support.wal.segments import open_segments
 
 import kudu_storage.client as kudu
 from kudu_storage import Tablet
-from kudu_storage._native.applying.applier import Applier
-from kudu_storage._native.applying.log_follower import LogFollower
-from kudu_storage._native.applying.logged_writes import LoggedWrites
-from kudu_storage._native.cfile.reader import thread_has_allowance
-from kudu_storage._native.memrowset.memrowset import MemRowSet
-from kudu_storage._native.rows.layout import RowLayout
-from kudu_storage._native.wal.named_stores import NamedStores
+from kudu_storage._native.rows import RowLayout
+from kudu_storage._native.stores import MemRowSet, thread_has_allowance
+from kudu_storage._native.tablet import Applier, LogFollower, LoggedWrites
+from kudu_storage._native.wal import NamedStores
 from kudu_storage.errors import BadFormat, Contradiction, InternalError, Unsupported
 from kudu_storage.protos import message_class
 from kudu_storage.schema.row_codec import RowOp

@@ -12,13 +12,10 @@ from support.tablet.scanned_table import write
 
 import kudu_storage.client as kudu
 from kudu_storage import Tablet
-from kudu_storage._native.deltas.apply import DeltaApplier
-from kudu_storage._native.deltas.change_list import encode_change
-from kudu_storage._native.deltas.memstore import DeltaMemStore
-from kudu_storage._native.rows.layout import RowLayout
-from kudu_storage._native.rows.mvcc import Snapshot
-from kudu_storage._native.scans import held_memory
-from kudu_storage._native.scans.rowset import RowSetReader
+from kudu_storage._native import tablet as native_tablet
+from kudu_storage._native.rows import RowLayout, Snapshot
+from kudu_storage._native.stores import DeltaApplier, DeltaMemStore, encode_change
+from kudu_storage._native.tablet import RowSetReader
 from kudu_storage.common.limits import KIB, MIB
 from kudu_storage.errors import DiskError, NoSpace
 from kudu_storage.fs.block_references import named_block_ids
@@ -153,7 +150,7 @@ def test_a_read_takes_few_of_the_changes_that_a_row_has_in_memory(since):
         reader = RowSetReader(applier, [None, None], 1)
         block = reader.read(0, 1, [], [], store)
         assert (block.to_tuples() if block else []) == rows
-        assert held_memory.allocated_bytes([reader]) < 16 * KIB
+        assert native_tablet.allocated_bytes([reader]) < 16 * KIB
 
 
 def refuse(*_):

@@ -11,8 +11,7 @@ from typing import Any
 import pytest
 from support.files.blocks import ALL_TYPES, SAMPLE_ROW, one_column
 
-from kudu_storage._native.columns.block import ColumnBlock
-from kudu_storage._native.columns.text import csv, csv_header, jsonl
+from kudu_storage._native.rows import ColumnBlock, csv_header, csv_text, jsonl
 from kudu_storage.cli.row_output import FORMATS, Format, write_rows
 from kudu_storage.errors import BadFormat, InvalidArgument, Truncated
 
@@ -39,7 +38,7 @@ def test_jsonl_is_the_text_of_all_blocks() -> None:
 
 
 def test_csv_has_one_header_even_without_blocks() -> None:
-    assert written("csv", iter(blocks())) == csv_header(ALL_TYPES) + b"".join(map(csv, blocks()))
+    assert written("csv", iter(blocks())) == csv_header(ALL_TYPES) + b"".join(map(csv_text, blocks()))
     assert written("csv", []) == csv_header(ALL_TYPES)
 
 

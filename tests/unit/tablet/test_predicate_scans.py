@@ -22,12 +22,9 @@ from support.files.blocks import column
 from support.models import delta_twin as twin
 from support.tablet.mini_tablet import MiniTablet, expected_rows, key_of
 
-from kudu_storage._native.cfile.block_cache import BlockCache
-from kudu_storage._native.columns.predicates import ColumnTests
-from kudu_storage._native.deltas.apply import DeltaApplier
-from kudu_storage._native.rows.layout import RowLayout
-from kudu_storage._native.rows.mvcc import Snapshot
-from kudu_storage._native.scans.rowset import RowSetReader
+from kudu_storage._native.rows import ColumnTests, RowLayout, Snapshot
+from kudu_storage._native.stores import BlockCache, DeltaApplier
+from kudu_storage._native.tablet import RowSetReader
 from kudu_storage.errors import BadFormat
 from kudu_storage.fs.blocks import open_block_manager
 from kudu_storage.fs.superblock import read_superblock

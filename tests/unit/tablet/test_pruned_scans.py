@@ -19,11 +19,9 @@ from support.tablet.scanned_table import bloom_of, write
 
 import kudu_storage.client as kudu
 from kudu_storage import Tablet
-from kudu_storage._native.cfile.reader import bytes_read
-from kudu_storage._native.memrowset.row_scan import RowScan
-from kudu_storage._native.rows.layout import RowLayout
-from kudu_storage._native.rows.mvcc import Snapshot
-from kudu_storage._native.scans.candidates import skipped_rows
+from kudu_storage._native.rows import RowLayout, Snapshot
+from kudu_storage._native.stores import RowScan, bytes_read
+from kudu_storage._native.tablet import skipped_rows
 from kudu_storage.common.limits import DELTA_BLOCKS_HELD_MAX
 from kudu_storage.schema.schema import ColumnSchema, Schema
 from kudu_storage.table.predicates import Predicate

@@ -15,7 +15,7 @@ from support.tablet.scanned_table import every_type, fill
 
 from kudu_servers.local.tables import schema_of
 from kudu_storage import Tablet
-from kudu_storage._native.scans.candidates import skipped_rows
+from kudu_storage._native.tablet import skipped_rows
 from kudu_storage.table.rankings import Ranking, SortColumn
 from kudu_storage.tablet.scans import ranked_scan, tablet_scan
 

@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from support.files.blocks import column
 
-from kudu_storage._native.columns.block import ColumnBlock
+from kudu_storage._native.rows import ColumnBlock
 from kudu_storage.replay.row_differences import KeyedRows, first_difference
 from kudu_storage.schema.schema import Schema
 

@@ -13,10 +13,9 @@ from support.models import delta_twin as twin
 from support.tablet.delta_rows import SCHEMA
 from support.tablet.mini_tablet import COMPOSITE, MiniTablet, key_of, random_write, read_rowset, some_cells
 
-from kudu_storage._native.cfile.cursor import ColumnCursor
-from kudu_storage._native.deltas.change_list import encode_change
-from kudu_storage._native.rows.mvcc import Snapshot
-from kudu_storage._native.scans.bloom_reader import BloomReader
+from kudu_storage._native.rows import Snapshot
+from kudu_storage._native.stores import ColumnCursor, encode_change
+from kudu_storage._native.tablet import BloomReader
 from kudu_storage.errors import BadFormat, Contradiction, InternalError
 from kudu_storage.schema.keys import encode_key
 from kudu_storage.schema.schema import Schema

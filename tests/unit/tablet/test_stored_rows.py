@@ -14,17 +14,17 @@ from support.files import cfiles
 from support.files.blocks import column, one_column
 from support.racing import together
 
-from kudu_storage._native.cfile.block_cache import BlockCache
-from kudu_storage._native.cfile.cursor import ColumnCursor
-from kudu_storage._native.cfile.reader import CFileReader
-from kudu_storage._native.deltas.change_list import DeltaCells, DeltaRun, encode_change
-from kudu_storage._native.deltas.memstore import DeltaMemStore
-from kudu_storage._native.rows.layout import RowLayout
-from kudu_storage._native.rows.mvcc import Snapshot
-from kudu_storage._native.scans.point_reader import KeyedStores, PointReader
-from kudu_storage._native.scans.point_rows import StoredRows
-from kudu_storage._native.scans.row_changes import DeltaFinder
-from kudu_storage._native.scans.rowset import KeyFinder
+from kudu_storage._native.rows import RowLayout, Snapshot
+from kudu_storage._native.stores import (
+    BlockCache,
+    CFileReader,
+    ColumnCursor,
+    DeltaCells,
+    DeltaMemStore,
+    DeltaRun,
+    encode_change,
+)
+from kudu_storage._native.tablet import DeltaFinder, KeyedStores, KeyFinder, PointReader, StoredRows
 from kudu_storage.schema.schema import Schema
 from kudu_storage.tablet.cfile.block_source import open_column_file
 from kudu_storage.tablet.stores.delta_files import DeltaFile

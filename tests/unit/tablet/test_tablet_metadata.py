@@ -11,7 +11,7 @@ from support.files.block_store import data_roots
 from support.tablet import delta_rows
 from support.tablet.mini_tablet import new_superblock
 
-from kudu_storage._native.testing.recording_disk import RecordingDisk
+from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.errors import DiskError, InvalidArgument
 from kudu_storage.fs.blocks import BlockManager, open_block_manager
 from kudu_storage.fs.superblock import read_superblock

@@ -10,9 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from support.files.blocks import ALL_TYPES, SAMPLE_ROW, column, rows_of
 
-from kudu_storage._native.columns.block import ColumnBlock
-from kudu_storage._native.columns.kudu_columnar import ColumnarEncoder, decode_columnar
-from kudu_storage._native.columns.kudu_rowwise import RowwiseEncoder, decode_rowwise
+from kudu_storage._native.rows import ColumnarEncoder, ColumnBlock, RowwiseEncoder, decode_columnar, decode_rowwise
 from kudu_storage.errors import BadFormat, InternalError, InvalidArgument, LimitExceeded
 from kudu_storage.protos import message_class
 from kudu_storage.schema.schema import Schema

@@ -13,7 +13,7 @@ from support.rpc.transport_nodes import group
 from support.tablet.fake_ports import FakeMachine, FakeOwner
 from support.waiting import until
 
-from consensus.member.clock import LoopClock, SystemRandom
+from consensus.member._native import LoopClock, SystemRandom
 from consensus.member.member import Member
 from consensus.member.metadata import MetadataFile
 from consensus.raft import Recovered, voters

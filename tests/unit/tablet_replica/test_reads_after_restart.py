@@ -22,7 +22,7 @@ from kudu_servers.tserver.scans.options import ScanOptions
 from kudu_servers.tserver.scans.service import ScanService
 from kudu_servers.tserver.server import TabletServer
 from kudu_servers.tserver.writes import write_handler
-from kudu_storage.common.hybrid_clock import HybridClock, system_us
+from kudu_storage._native.base import HybridClock, system_us
 from kudu_storage.common.hybrid_time import from_micros
 from kudu_storage.protos import message_class
 from kudu_storage.rpc import CallOptions, Proxy

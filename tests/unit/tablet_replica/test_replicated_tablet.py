@@ -25,7 +25,7 @@ from support.waiting import in_loop, until
 from consensus.raft.inputs import StepDown
 from consensus.transport.codes import AppStatus, TabletError, TabletRefusal
 from kudu_servers.tablet_replica.decider import ROUND_WRITES_MAX
-from kudu_storage._native.testing.recording_disk import RecordingDisk
+from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.errors import MissingSegment, NoSpace, RemoteError, ServerTooBusy
 from kudu_storage.rpc.core.codes import RpcCode
 from kudu_storage.schema.row_codec import RowOp, encode_row_operations

@@ -8,12 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kudu_storage._native.messages.consensus_fields import (
-    make_update_head,
-    make_update_response,
-    update_head,
-    update_response,
-)
+from consensus.transport._native import make_update_head, make_update_response, update_head, update_response
 from kudu_storage.protos import message_class
 
 request_pb: Any = message_class("kudu.consensus.ConsensusRequestPB")

@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 from support.rpc.consensus_wire import CHANGE_CONFIG, NO_OP, WRITE, batch, config_record, request
 
-from kudu_storage._native.messages.consensus_ops import fixed64_field, ops_field, prepare_ops, split_request
+from consensus.transport._native import fixed64_field, ops_field, prepare_ops, split_request
 from kudu_storage.errors import BadFormat, BadFrame, FrameTooLarge, InvalidArgument
 from kudu_storage.protos import message_class
 

@@ -18,8 +18,8 @@ from consensus.transport.snapshot_transfer import (
     encode_piece,
     parse_piece,
 )
-from kudu_storage._native.base.crc32c import crc32c
-from kudu_storage._native.testing.recording_disk import RecordingDisk
+from kudu_storage._native.base import crc32c
+from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.errors import BadFrame, DiskError, FrameTooLarge
 from kudu_storage.rpc.services import CallRefused
 

@@ -15,8 +15,8 @@ from consensus.raft.inputs import SendFailed, SendFailure
 from consensus.raft.messages import Kind, Run, UpdateRequest, UpdateResponse, VoteRequest, VoteResponse
 from consensus.raft.refusals import Refusal, UpdateError, VoteDenial
 from consensus.transport import codes, configs, wire
+from consensus.transport._native import ops_field
 from consensus.transport.names import Names, is_uuid, uuid_of_name
-from kudu_storage._native.messages.consensus_ops import ops_field
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import BadFrame, InvalidArgument
 from kudu_storage.protos import message_class

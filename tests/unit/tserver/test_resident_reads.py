@@ -12,7 +12,7 @@ from support.waiting import in_loop
 
 import kudu_storage.client as client
 from kudu_storage import Tablet
-from kudu_storage._native.cfile.reader import thread_has_allowance, thread_reads
+from kudu_storage._native.stores import thread_has_allowance, thread_reads
 from kudu_storage.tablet.scans import served_scan
 
 RWF_NOWAIT = 8

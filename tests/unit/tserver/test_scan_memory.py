@@ -18,7 +18,7 @@ from kudu_servers.tablet_replica.memory_gate import MemoryGate
 from kudu_servers.tserver.scans.admission import ScanAdmission
 from kudu_servers.tserver.scans.scanners import Scanners
 from kudu_storage import Tablet
-from kudu_storage._native.base import buffer_pool
+from kudu_storage._native.base import drop_kept_buffers
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import ServerTooBusy
 from kudu_storage.tablet.scheduler import Scheduler
@@ -71,7 +71,7 @@ def test_a_scanner_counts_with_what_malloc_has_given_it(wide, fields, size_bytes
                 await asyncio.gather(*(one.ahead for one in served.service.open_scanners() if one.ahead))
                 await caller.verdict("ScannerKeepAlive", {"scanner_id": b""})       # the loop runs their callbacks
                 gc.collect()        # Otherwise the garbage of earlier tests may be freed between the two counts.
-                buffer_pool.drop_all()
+                drop_kept_buffers()
                 return allocated_bytes(), served.service.memory_bytes
 
             (allocated_before, counted_before), (allocated, counted) = await open_one(), await open_one()

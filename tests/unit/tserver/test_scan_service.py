@@ -47,7 +47,7 @@ from kudu_servers.tserver.scans.selections import (
 )
 from kudu_servers.tserver.scans.workers import Workers
 from kudu_storage import Tablet
-from kudu_storage._native.cfile.reader import thread_reads
+from kudu_storage._native.stores import thread_reads
 from kudu_storage.common.hybrid_time import from_micros
 from kudu_storage.common.limits import COLUMN_COUNT_MAX
 from kudu_storage.errors import BadChecksum, InvalidArgument, RemoteError, ServerTooBusy

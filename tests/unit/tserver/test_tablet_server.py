@@ -29,7 +29,7 @@ from kudu_servers.tablet_manager import files as replica_files
 from kudu_servers.tablet_manager.backoff import Backoff
 from kudu_servers.tablet_manager.manager import TabletManager
 from kudu_servers.tserver.server import TabletServer
-from kudu_storage._native.testing.recording_disk import RecordingDisk
+from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.errors import ConnectionLost, DirectoryLocked, InvalidArgument, NotFound, RemoteError, RequestRefused
 from kudu_storage.fs.consensus_metadata import read_consensus_metadata
 from kudu_storage.fs.file_system import check_file_system

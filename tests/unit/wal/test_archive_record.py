@@ -12,7 +12,7 @@ from click.testing import CliRunner
 from support.sharing import people_schema
 
 from kudu_storage import Log, Tablet, rebuild
-from kudu_storage._native.testing.recording_disk import RecordingDisk
+from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.cli.wal import wal
 from kudu_storage.errors import DiskError, InvalidArgument, KuduStorageError
 from kudu_storage.fs.files.layout import ARCHIVE_RECORD

@@ -6,8 +6,7 @@ import pytest
 from support.wal import wal_format as spec
 from support.wal.segments import golden, memory_file, scan
 
-from kudu_storage._native.wal.entry import EntryTally, parse_batch
-from kudu_storage._native.wal.segment import SegmentScanner
+from kudu_storage._native.wal import EntryTally, SegmentScanner, parse_batch
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import BadFormat
 from kudu_storage.protos import message_class

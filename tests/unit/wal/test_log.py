@@ -13,8 +13,8 @@ import pytest
 from support.wal.typed_entries import commit, replicate
 
 from kudu_storage import Log, LogCache
-from kudu_storage._native.base.thread_pool import pool_threads
-from kudu_storage._native.testing.recording_disk import RecordingDisk
+from kudu_storage._native.base import pool_threads
+from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import (
     Collected,

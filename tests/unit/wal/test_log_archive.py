@@ -15,7 +15,7 @@ from support.sharing import is_owner, people_schema
 from support.waiting import wait_until
 
 from kudu_storage import Log, Tablet, rebuild
-from kudu_storage._native.testing.recording_disk import RecordingDisk
+from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.errors import DiskError, InvalidArgument, LogPoisoned, NoSpace, WaitTimeout
 from kudu_storage.fs.files.key_providers import provider_of
 from kudu_storage.fs.files.server_keys import read_wrapped_key

@@ -16,8 +16,8 @@ import pytest
 from support.waiting import until
 
 from kudu_storage import Log
-from kudu_storage._native.testing.recording_disk import RecordingDisk
-from kudu_storage._native.wal.writer import Append
+from kudu_storage._native.testing import RecordingDisk
+from kudu_storage._native.wal import Append
 from kudu_storage.errors import LogClosed, LogPoisoned, NoSpace
 
 DEADLINE_S = 60.0

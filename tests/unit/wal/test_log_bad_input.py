@@ -291,8 +291,8 @@ def test_a_forked_child_does_not_wait_for_a_lock_of_another_thread(tmp_path: Pat
     script = """
 import os, sys, threading
 from kudu_storage import Log, LogCache
-from kudu_storage._native.testing.recording_disk import RecordingDisk
-from kudu_storage._native.base.thread_pool import pool_threads
+from kudu_storage._native.testing import RecordingDisk
+from kudu_storage._native.base import pool_threads
 from kudu_storage.errors import LogClosed
 disk = RecordingDisk()
 log = Log.open(sys.argv[1], create=True, segment_size="16KiB", compression="none", cache_size=0, disk=disk)
@@ -341,7 +341,7 @@ def test_a_child_of_a_fork_that_exits_leaves_the_parents_event_loop_alone(tmp_pa
     script = """
 import asyncio, os, sys
 from kudu_storage import Log, LogCache
-from kudu_storage._native.base.thread_pool import pool_threads
+from kudu_storage._native.base import pool_threads
 
 log = Log.open(sys.argv[1], create=True)
 

@@ -18,8 +18,8 @@ from click.testing import CliRunner
 from support.waiting import in_loop, until, wait_until
 
 from kudu_storage import Log
-from kudu_storage._native.base.disk import Disk
-from kudu_storage._native.testing.recording_disk import RecordingDisk
+from kudu_storage._native.base import Disk
+from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.cli.wal import wal
 from kudu_storage.errors import (
     Collected,

@@ -18,9 +18,8 @@ from support.waiting import wait_until
 from support.wal.typed_entries import commit, replicate
 
 from kudu_storage import Log, LogCache
-from kudu_storage._native.base.build_info import build_info
-from kudu_storage._native.base.thread_pool import pool_threads
-from kudu_storage._native.testing.recording_disk import RecordingDisk
+from kudu_storage._native.base import build_info, pool_threads
+from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import (
     BadFormat,
@@ -276,7 +275,7 @@ def test_ctrl_c_ends_a_wait(tmp_path: Path) -> None:
 import sys, os, signal, threading
 signal.signal(signal.SIGINT, signal.default_int_handler)     # a shell's background jobs ignore it
 from kudu_storage import Log
-from kudu_storage._native.testing.recording_disk import RecordingDisk
+from kudu_storage._native.testing import RecordingDisk
 disk = RecordingDisk()
 log = Log.open(sys.argv[1], create=True, disk=disk)
 log.append(b"before").wait()
@@ -384,8 +383,8 @@ def test_a_forked_child_is_harmless_and_does_not_keep_the_lock(prepare: str, tmp
     script = """
 import os, sys
 from kudu_storage import Log
-from kudu_storage._native.testing.recording_disk import RecordingDisk
-from kudu_storage._native.base.thread_pool import pool_threads
+from kudu_storage._native.testing import RecordingDisk
+from kudu_storage._native.base import pool_threads
 from kudu_storage.errors import LogClosed
 """ + prepare + """
 reader, writer = os.pipe()

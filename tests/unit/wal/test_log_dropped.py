@@ -11,7 +11,7 @@ import pytest
 from support.wal.typed_entries import commit, replicate
 
 from kudu_storage import Log
-from kudu_storage._native.testing.recording_disk import RecordingDisk
+from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.wal.reader import list_segments, open_segment
 
 

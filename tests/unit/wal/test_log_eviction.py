@@ -8,8 +8,7 @@ import pytest
 from support.wal.typed_entries import replicate
 
 from kudu_storage import Log, LogCache
-from kudu_storage._native.wal.entries import CachedBatch
-from kudu_storage._native.wal.log_caches import LogCaches
+from kudu_storage._native.wal import CachedBatch, LogCaches
 from kudu_storage.errors import Collected, InvalidArgument
 
 PAYLOAD = bytes(17_000)

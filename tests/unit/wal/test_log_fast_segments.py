@@ -10,7 +10,7 @@ import pytest
 from support.wal.fast_logs import enter_filled_segment, fill_segment, pretend_cores, zeros_for_next_segment
 
 from kudu_storage import Log
-from kudu_storage._native.testing.recording_disk import RecordingDisk
+from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.errors import NoSpace
 
 KIB = 1024

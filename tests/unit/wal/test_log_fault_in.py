@@ -9,10 +9,9 @@ from pathlib import Path
 import pytest
 from support.wal.typed_entries import commit, replicate
 
+from consensus.transport._native import prepare_ops
 from kudu_storage import Log
-from kudu_storage._native.messages.consensus_ops import prepare_ops
-from kudu_storage._native.wal.batch import drop_all, kept_bytes
-from kudu_storage._native.wal.log_caches import LogCaches
+from kudu_storage._native.wal import LogCaches, drop_kept_batches, kept_batch_bytes
 from kudu_storage.errors import (
     BadChecksum,
     Collected,
@@ -272,12 +271,12 @@ def test_the_result_of_get_does_not_retain_its_neighbours(size, batch, tmp_path)
         for _ in range(64 // batch):
             log.append_many([bytes(size)] * batch).wait()
         assert list(log.payloads()) == [bytes(size)] * 64
-        drop_all()
+        drop_kept_batches()
         entries = [log.get(index) for index in range(1, 65)]
-        before = kept_bytes()
+        before = kept_batch_bytes()
         assert list(map(bytes, entries)) == [bytes(size)] * 64
         del entries
-        assert kept_bytes() - before < 2 * 64 * size
+        assert kept_batch_bytes() - before < 2 * 64 * size
 
 
 def test_a_fraction_is_not_the_first_index_of_batches(log):

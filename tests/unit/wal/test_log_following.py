@@ -13,8 +13,8 @@ import pytest
 from support.racing import DEADLINE_S
 
 from kudu_storage import Log
-from kudu_storage._native.testing.recording_disk import RecordingDisk
-from kudu_storage._native.wal.entries import Entry
+from kudu_storage._native.testing import RecordingDisk
+from kudu_storage._native.wal import Entry
 from kudu_storage.errors import InvalidArgument, LogPoisoned, NotYetWritten
 from kudu_storage.protos import message_class
 from kudu_storage.wal.abandoned import waiting_thread

@@ -13,7 +13,7 @@ import uvloop
 from support.files.descriptors import spare_descriptors
 
 from kudu_storage import Log
-from kudu_storage._native.testing.recording_disk import RecordingDisk
+from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.errors import Unsupported, WrongType
 
 TASK_FACTORIES = {"native tasks": None, "eager tasks": asyncio.eager_task_factory}
@@ -224,7 +224,7 @@ async def main():
     tasks.extend(asyncio.create_task(outer(number, token)) for number in range(4))
     asyncio.get_running_loop().call_soon(disk.release)
     await asyncio.gather(*tasks)
-from kudu_storage._native.testing.recording_disk import RecordingDisk
+from kudu_storage._native.testing import RecordingDisk
 asyncio.set_event_loop(loop := asyncio.new_event_loop())
 nest_asyncio.apply(loop)
 loop.set_exception_handler(lambda _, context: sys.exit(str(context)))

@@ -12,7 +12,7 @@ import pytest
 from support.waiting import wait_until
 
 from kudu_storage import Log, RetentionPolicy
-from kudu_storage._native.testing.recording_disk import RecordingDisk
+from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import Collected, DiskError, WaitTimeout
 from kudu_storage.wal.log_index import SLOTS_PER_CHUNK, read_slots

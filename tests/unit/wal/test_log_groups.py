@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from kudu_storage import Log
-from kudu_storage._native.testing.recording_disk import RecordingDisk
+from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.errors import LogPoisoned, NoSpace
 
 ENTRY_BYTES = 600 << 10

@@ -14,7 +14,7 @@ import pytest
 from support.allocated import IS_REPORTED, allocated_bytes
 
 from kudu_storage import Log
-from kudu_storage._native.wal.batch import drop_all
+from kudu_storage._native.wal import drop_kept_batches
 
 pytestmark = pytest.mark.skipif(not IS_REPORTED, reason="counting what is allocated takes mallinfo2(), of glibc 2.33")
 KIB, MIB = 1 << 10, 1 << 20
@@ -23,7 +23,7 @@ STRIDE, COUNT = 500, 10_000
 
 def held_bytes() -> int:
     gc.collect()
-    drop_all()
+    drop_kept_batches()
     return allocated_bytes()
 
 

@@ -15,8 +15,8 @@ MARGIN_BYTES = 14 * MIB     # docs/internals/log.md, "Memory"
 PRELUDE = """
 import json, os, random, re, sys
 from kudu_storage import Log
-from kudu_storage._native.wal.batch import drop_all
-from kudu_storage._native.wal.huge_pages import mapped_bytes, set_fast_time
+from kudu_storage._native.wal import drop_all
+from kudu_storage._native.wal import mapped_bytes, set_fast_time
 
 def resident_bytes():
     with open("/proc/self/smaps_rollup") as file:

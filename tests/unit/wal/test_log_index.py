@@ -15,7 +15,7 @@ from support.wal import wal_format as spec
 from support.wal.index_model import Slots, put_slot, slots_of, write_index
 
 from kudu_storage import Log
-from kudu_storage._native.testing.recording_disk import RecordingDisk
+from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import DiskError, InvalidArgument, NotFound
 from kudu_storage.protos import message_class

@@ -12,8 +12,8 @@ from typing import Any
 import pytest
 
 from kudu_storage import Log
-from kudu_storage._native.testing.recording_disk import RecordingDisk
-from kudu_storage._native.wal.entries import EntryIterator
+from kudu_storage._native.testing import RecordingDisk
+from kudu_storage._native.wal import EntryIterator
 from kudu_storage.errors import (
     Collected,
     InvalidArgument,
@@ -227,9 +227,7 @@ def test_highly_compressible_payloads_are_read_back(tmp_path: Path, compression:
 
 
 def test_objects_not_created_by_a_log_raise_instead_of_crashing() -> None:
-    from kudu_storage._native.wal.entries import CachedBatch
-    from kudu_storage._native.wal.extent import Extent, SegmentDescriptor
-    from kudu_storage._native.wal.writer import Append, LogAppender
+    from kudu_storage._native.wal import Append, CachedBatch, Extent, LogAppender, SegmentDescriptor
 
     with pytest.raises(InvalidArgument):
         Append().wait()

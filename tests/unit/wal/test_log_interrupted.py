@@ -16,7 +16,7 @@ from support.interrupts import take_what_waits
 
 import kudu_storage
 from kudu_storage import Log
-from kudu_storage._native.testing.recording_disk import RecordingDisk
+from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.errors import KuduStorageError
 from kudu_storage.wal.anchors import Anchor
 

@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from kudu_storage import Log
-from kudu_storage._native.base.thread_pool import pool_threads
-from kudu_storage._native.wal.operations import encode_commits
+from kudu_storage._native.base import pool_threads
+from kudu_storage._native.wal import encode_commits
 
 DEADLINE_S = 30.0
 

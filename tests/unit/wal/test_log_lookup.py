@@ -14,9 +14,7 @@ from hypothesis import strategies as st
 from support.wal.typed_entries import commit, replicate
 
 from kudu_storage import Log
-from kudu_storage._native.wal.entries import Entry, EntryIterator
-from kudu_storage._native.wal.entry import parse_batch
-from kudu_storage._native.wal.segment import read_batch_at
+from kudu_storage._native.wal import Entry, EntryIterator, parse_batch, read_batch_at
 from kudu_storage.errors import (
     Collected,
     CorruptionError,

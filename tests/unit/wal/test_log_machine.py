@@ -16,7 +16,7 @@ from support.wal.typed_entries import commit, replicate
 from support.wal.wal_format import read_entries
 
 from kudu_storage import Log
-from kudu_storage._native.wal.writer import Append
+from kudu_storage._native.wal import Append
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import BadFormat, Collected, InvalidArgument, LogBackpressure, NotYetWritten
 from kudu_storage.wal.anchors import Anchor

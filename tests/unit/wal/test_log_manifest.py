@@ -14,7 +14,7 @@ import pytest
 from support.waiting import wait_until
 
 from kudu_storage import Log, Tablet, rebuild, schema_of
-from kudu_storage._native.testing.recording_disk import RecordingDisk
+from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.errors import (
     CorruptionError,
     InvalidArgument,

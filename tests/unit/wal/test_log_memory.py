@@ -13,8 +13,8 @@ import pytest
 from support.waiting import until
 
 from kudu_storage import Log, LogCache
-from kudu_storage._native.testing.recording_disk import RecordingDisk
-from kudu_storage._native.wal.batch import kept_bytes
+from kudu_storage._native.testing import RecordingDisk
+from kudu_storage._native.wal import kept_batch_bytes
 from kudu_storage.errors import Collected, NotYetWritten
 
 KIB = 1024
@@ -59,7 +59,7 @@ def test_the_pool_of_reusable_blocks_is_bounded(tmp_path: Path) -> None:
                 log.append(bytes(size)).wait()
         assert log.stats()["cache_bytes"] > 16 << 20
     del log
-    assert kept_bytes() <= 8 << 20
+    assert kept_batch_bytes() <= 8 << 20
 
 
 @contextlib.contextmanager
@@ -123,7 +123,7 @@ def test_the_log_cache_behaves_like_a_dictionary(seed: int) -> None:
 SHORT_OF_MEMORY = """
 import os, resource, sys
 from kudu_storage import Log
-from kudu_storage._native.testing.recording_disk import RecordingDisk
+from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.errors import NoSpace, OutOfMemory
 
 disk = RecordingDisk()

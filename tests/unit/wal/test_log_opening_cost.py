@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from kudu_storage import Log
-from kudu_storage._native.testing.recording_disk import RecordingDisk
+from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.errors import CorruptionError, MissingSegment
 from kudu_storage.protos import pb
 from kudu_storage.wal import reader

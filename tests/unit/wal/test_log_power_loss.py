@@ -7,7 +7,7 @@ import pytest
 from support.files.crash_disk import Call, CrashedDirectory, Fate
 
 from kudu_storage import Log
-from kudu_storage._native.testing.recording_disk import RecordingDisk
+from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.errors import DiskError, LogPoisoned
 from kudu_storage.wal.manifest import MANIFEST_NAME
 

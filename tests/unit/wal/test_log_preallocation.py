@@ -15,8 +15,8 @@ from support.waiting import wait_until
 from support.wal.fast_logs import pretend_cores
 
 from kudu_storage import Log
-from kudu_storage._native.testing.recording_disk import RecordingDisk
-from kudu_storage._native.wal.writer import LogWriter
+from kudu_storage._native.testing import RecordingDisk
+from kudu_storage._native.wal import LogWriter
 from kudu_storage.errors import LogClosed, LogPoisoned, NoSpace
 from kudu_storage.wal.tools.verify import verify
 

@@ -15,7 +15,7 @@ from support.wal.random_log import random_log
 from support.wal.typed_entries import commit, live_operations, opid_of, replicate
 
 from kudu_storage import Log
-from kudu_storage._native.wal.entry import parse_batch
+from kudu_storage._native.wal import parse_batch
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import BadFormat, Collected, InvalidArgument, NotYetWritten
 from kudu_storage.wal.reader import open_segment

@@ -14,8 +14,8 @@ from support.racing import DEADLINE_S, together
 from support.wal.typed_entries import commit, replicate
 
 from kudu_storage import Log
-from kudu_storage._native.testing.recording_disk import RecordingDisk
-from kudu_storage._native.wal.truncations import Truncations
+from kudu_storage._native.testing import RecordingDisk
+from kudu_storage._native.wal import Truncations
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import Collected, NoSpace, NotYetWritten, WaitTimeout
 from kudu_storage.wal import log_replaced

@@ -12,8 +12,8 @@ import pytest
 from support.files.descriptors import spare_descriptors
 
 from kudu_storage import Log
-from kudu_storage._native.base.disk import Disk
-from kudu_storage._native.testing.recording_disk import RecordingDisk
+from kudu_storage._native.base import Disk
+from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.errors import DiskError
 from kudu_storage.wal.consumer_positions import consumer_path
 from kudu_storage.wal.number_file import NumberFile

@@ -13,7 +13,7 @@ from support.racing import DEADLINE_S, together
 from support.waiting import wait_until
 
 from kudu_storage import Log
-from kudu_storage._native.testing.recording_disk import RecordingDisk
+from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.errors import Collected, LogBackpressure, LogClosed, LogPoisoned, NotYetWritten, WaitTimeout
 from kudu_storage.wal.tools.verify import verify
 

@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 
+from consensus.transport._native import prepare_ops
 from kudu_storage import Log
-from kudu_storage._native.messages.consensus_ops import prepare_ops
-from kudu_storage._native.testing.recording_disk import RecordingDisk
+from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.errors import NotYetWritten
 from kudu_storage.protos import message_class
 

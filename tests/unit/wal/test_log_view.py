@@ -14,7 +14,7 @@ import pytest
 from support.files.descriptors import open_files
 
 from kudu_storage import Log
-from kudu_storage._native.testing.recording_disk import RecordingDisk
+from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.errors import (
     Collected,
     CorruptionError,

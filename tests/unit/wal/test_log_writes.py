@@ -11,8 +11,8 @@ from typing import Any
 import pytest
 
 from kudu_storage import Log
-from kudu_storage._native.rows.request import RowBatch
-from kudu_storage._native.testing.recording_disk import RecordingDisk
+from kudu_storage._native.rows import RowBatch
+from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import BadFormat, InternalError, InvalidArgument, LogBackpressure, LogClosed, NoSpace
 from kudu_storage.schema import types

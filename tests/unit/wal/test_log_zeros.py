@@ -10,8 +10,8 @@ import pytest
 from support.wal.fast_logs import pretend_cores
 
 from kudu_storage import Log
-from kudu_storage._native.testing.recording_disk import RecordingDisk
-from kudu_storage._native.wal.writer import LogWriter
+from kudu_storage._native.testing import RecordingDisk
+from kudu_storage._native.wal import LogWriter
 from kudu_storage.errors import LogPoisoned, NoSpace
 from kudu_storage.wal.segment_header import OPAQUE_SCHEMA, SegmentHeader, schema_fields
 

@@ -3,7 +3,7 @@ from __future__ import annotations
 
 import pytest
 
-from kudu_storage._native.wal.named_stores import NamedStores
+from kudu_storage._native.wal import NamedStores
 
 # MemRowSets up to 5, and of rowsets 4 and 9 the delta stores up to 2 and none.
 KNOWN = NamedStores(5, [(4, 2), (9, -1)])

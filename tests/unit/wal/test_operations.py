@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kudu_storage._native.wal.operations import LogScan, encode_commits, look, operations
+from kudu_storage._native.wal import LogScan, encode_commits, look, operations
 from kudu_storage.errors import BadFormat, InvalidArgument
 from kudu_storage.protos import message_class
 

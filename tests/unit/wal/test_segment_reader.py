@@ -10,8 +10,8 @@ import pytest
 from support.wal import wal_format as spec
 from support.wal.segments import CODEC_DIRECTORIES, golden, memory_file, scan, scan_fd, shortened
 
-from kudu_storage._native.base.crc32c import crc32c
-from kudu_storage._native.wal.segment import SegmentScanner, find_entry_header, read_batch_at
+from kudu_storage._native.base import crc32c
+from kudu_storage._native.wal import SegmentScanner, find_entry_header, read_batch_at
 from kudu_storage.common.limits import ENTRY_BATCH_BYTES_MAX
 from kudu_storage.errors import (
     BadChecksum,

@@ -12,7 +12,7 @@ from support.wal import wal_format as spec
 from support.wal.crafted_log import TABLET_ID, TIMESTAMP_STEP, CraftedLog, int64
 from support.wal.segments import open_segments
 
-from kudu_storage._native.wal.store_anchors import StoreAnchors, StoreUse
+from kudu_storage._native.wal import StoreAnchors, StoreUse
 from kudu_storage.errors import BadFormat
 from kudu_storage.protos import message_class
 from kudu_storage.schema.row_codec import RowOp

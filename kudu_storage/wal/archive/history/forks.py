@@ -16,7 +16,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
 
-from kudu_storage._native.base.disk import Disk
+from kudu_storage._native.base import Disk
 from kudu_storage.errors import Contradiction, InvalidArgument, MissingSegment, NotFound
 from kudu_storage.fs.files.layout import segment_name
 from kudu_storage.wal.archive.history.branches import Branch

@@ -21,7 +21,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Final
 
-from kudu_storage._native.wal.entry import EntryTally
+from kudu_storage._native.wal import EntryTally
 from kudu_storage.common.hybrid_time import AHEAD_US_MAX, from_micros, time_text
 from kudu_storage.common.limits import MIB
 from kudu_storage.common.opid import OpId

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from kudu_storage._native.wal.entry import EntryTally
+from kudu_storage._native.wal import EntryTally
 from kudu_storage.common.hybrid_time import from_micros
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import CorruptionError, MissingKey, NotFound, Unsupported

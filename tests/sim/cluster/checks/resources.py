@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any
 
 from kudu_servers.master.server import Master
-from kudu_storage._native.wal import _extension
+from kudu_storage._native.wal import _close_inherited_extents
 from kudu_storage.fs.block_references import live_references
 from kudu_storage.fs.files.layout import TEMPORARY_INFIX, segment_name
 from kudu_storage.local_replica.replicated.log_retention import REPLACED_OWNER, SCHEMA_OWNER
@@ -233,7 +233,7 @@ def _leaked_descriptors(run: Run, server: Server) -> Iterator[str]:
 
 def _close_cached_segments(_: Any) -> None:
     """This bounded cache has a descriptor for each extent, and a segment with replaced operations has several."""
-    _extension._close_inherited_extents()
+    _close_inherited_extents()
 
 
 def _tablet_ids(server: Any) -> list[str]:

@@ -10,7 +10,7 @@ from support.files.encryption import KEY, key_file
 from support.models.table_histories import write
 
 from kudu_servers.local.tables import create_table
-from kudu_storage._native.base.crc32c import crc32c
+from kudu_storage._native.base import crc32c
 from kudu_storage.backup import backup_table
 from kudu_storage.backup.layout import MANIFEST, METADATA
 from sim.cluster.local_cluster import SimulatedCluster

@@ -8,7 +8,7 @@ import socket
 from collections.abc import Iterable, Iterator
 
 from kudu_storage.client.cluster import statuses
-from kudu_storage.common.hybrid_clock import AHEAD_US_MAX
+from kudu_storage.common.hybrid_time import AHEAD_US_MAX
 from kudu_storage.errors import ClusterError
 from sim.cluster import journal, moments
 from sim.cluster.admin import flag_of

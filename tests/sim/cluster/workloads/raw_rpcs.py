@@ -6,9 +6,7 @@ from dataclasses import replace
 from typing import Any
 
 import kudu_storage.client as kudu
-from kudu_storage._native.columns.kudu_rowwise import decode_rowwise
-from kudu_storage._native.rows.request import RowBatch
-from kudu_storage._native.rows.router import Router
+from kudu_storage._native.rows import Router, RowBatch, decode_rowwise
 from kudu_storage.client.cluster.servers import TABLET_SERVER
 from kudu_storage.client.cluster.tablets import Tablet, TabletServer
 from kudu_storage.errors import RpcError

@@ -10,7 +10,7 @@ from support.files.backups import append, filled_log, once, payloads_in, people,
 from support.files.encryption import KEY, contents, forget_keys, key_file
 
 from kudu_storage import backup_directory
-from kudu_storage._native.testing.recording_disk import RecordingDisk
+from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.cli import progress
 from kudu_storage.embedded.backup.file_system import back_up_tablets
 from kudu_storage.errors import DirectoryLocked, DiskError, InvalidArgument, NotFound, Unsupported, WrongType

@@ -20,7 +20,7 @@ from support.files.encryption import (
 from support.wal.stored_faults import drop_manifests
 
 from kudu_storage import Tablet, backup_directory
-from kudu_storage._native.testing.recording_disk import RecordingDisk
+from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.embedded.backup import pinned_tablet, verification
 from kudu_storage.embedded.backup.file_system import back_up_tablets
 from kudu_storage.errors import (

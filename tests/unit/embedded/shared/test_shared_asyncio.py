@@ -18,7 +18,7 @@ from support.sharing import owner_stopped, people_schema
 from support.waiting import WAIT_S, in_loop, wait_until
 
 from kudu_storage import AsyncTablet, Log, Tablet
-from kudu_storage._native.wal import shared_writer
+from kudu_storage._native import wal as native_wal
 from kudu_storage.embedded.shared.owner import DirectoryOwner
 from kudu_storage.embedded.shared.tablet_service import TabletService
 from kudu_storage.errors import DiskError, LogClosed, RequestWithdrawn, TabletClosed, WaitTimeout
@@ -49,7 +49,7 @@ def rewriting(log):
 
 @pytest.fixture
 def impatient(monkeypatch):
-    for module in joined, shared_writer:
+    for module in joined, native_wal:
         monkeypatch.setattr(module, "SILENT_S", 0.3)
 
 

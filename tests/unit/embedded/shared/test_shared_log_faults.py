@@ -14,7 +14,7 @@ from click.testing import CliRunner
 from support.waiting import WAIT_S, wait_until
 
 from kudu_storage import Log
-from kudu_storage._native.testing.recording_disk import RecordingDisk
+from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.cli.fs import fs
 from kudu_storage.errors import DiskError, LogBackpressure, LogPoisoned, MissingSegment, NoSpace, WaitTimeout
 from kudu_storage.wal.shared import files

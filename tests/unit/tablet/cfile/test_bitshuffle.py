@@ -11,18 +11,17 @@ from hypothesis import given
 from hypothesis import strategies as st
 from support.files import cfiles
 
-from kudu_storage._native.cfile import bitshuffle
-from kudu_storage._native.cfile.bitshuffle import decode_bitshuffle, encode_bitshuffle
+from kudu_storage._native.stores import bitshuffle_engines, decode_bitshuffle, encode_bitshuffle, use_bitshuffle_engine
 from kudu_storage.errors import BadFormat
 
 WIDTHS = [1, 2, 4, 8, 16]
 
 
-@pytest.fixture(params=bitshuffle.engines())
+@pytest.fixture(params=bitshuffle_engines())
 def engine(request: pytest.FixtureRequest) -> Iterator[str]:
-    before = bitshuffle.use_engine(request.param)
+    before = use_bitshuffle_engine(request.param)
     yield request.param
-    bitshuffle.use_engine(before)
+    use_bitshuffle_engine(before)
 
 
 def elements(width: int, count: int, seed: int = 1) -> bytes:
@@ -53,10 +52,10 @@ def test_bitshuffle_round_trips(engine: str, width: int, count: int) -> None:
 def test_engines_write_the_same_bytes(width: int) -> None:
     data = elements(width, 3001)
     blocks = set()
-    for name in bitshuffle.engines():
-        before = bitshuffle.use_engine(name)
+    for name in bitshuffle_engines():
+        before = use_bitshuffle_engine(name)
         blocks.add(encode_bitshuffle(data, width))
-        bitshuffle.use_engine(before)
+        use_bitshuffle_engine(before)
     assert len(blocks) == 1
 
 

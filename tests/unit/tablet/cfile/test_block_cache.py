@@ -7,9 +7,7 @@ import pytest
 from support.files import cfiles
 from support.files.blocks import one_column
 
-from kudu_storage._native.cfile.block_cache import BlockCache
-from kudu_storage._native.cfile.cursor import ColumnCursor
-from kudu_storage._native.cfile.reader import CFileReader
+from kudu_storage._native.stores import BlockCache, CFileReader, ColumnCursor
 from kudu_storage.errors import BadChecksum, InvalidArgument
 from kudu_storage.tablet.cfile.block_source import BlockSource, open_column_file
 

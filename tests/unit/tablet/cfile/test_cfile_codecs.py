@@ -8,8 +8,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 from support.files import cfiles
 
-from kudu_storage._native.cfile import binary_block, bloom, rle
-from kudu_storage._native.cfile.rle import decode_rle, encode_rle
+from kudu_storage._native import stores as native_stores
+from kudu_storage._native.stores import decode_bits, decode_rle, encode_rle, key_hash
 from kudu_storage.errors import BadFormat
 
 STRINGS = st.lists(st.binary(max_size=40), max_size=120)
@@ -34,7 +34,7 @@ def test_runs_round_trip_and_the_twin_reads_them(width: int, data: st.DataObject
 
 @given(with_runs(st.integers(0, 1)), st.integers(0, 70))
 def test_bits_land_where_they_belong(values: list[int], at: int) -> None:
-    bitmap, ones = rle.decode_bits(encode_rle(values, 1), len(values), at)
+    bitmap, ones = decode_bits(encode_rle(values, 1), len(values), at)
     assert ones == sum(values)
     assert [bitmap[i // 8] >> i % 8 & 1 for i in range(at, at + len(values))] == values
     assert not any(bitmap[i // 8] >> i % 8 & 1 for i in range(at))
@@ -61,21 +61,21 @@ def test_an_empty_run_is_refused(empty: bytes) -> None:
 
 @given(STRINGS)
 def test_plain_blocks_round_trip_and_the_twin_reads_them(values: list[bytes]) -> None:
-    block = binary_block.encode_plain(values, 5)
-    assert binary_block.decode_plain(block) == values
+    block = native_stores.encode_plain(values, 5)
+    assert native_stores.decode_plain(block) == values
     assert cfiles.plain_strings(block) == (values, 5)
 
 
 @given(STRINGS.map(sorted), st.integers(0, 120))
 def test_prefix_blocks_round_trip_and_the_twin_reads_them(values: list[bytes], first: int) -> None:
-    block = binary_block.encode_prefix(values, 5)
+    block = native_stores.encode_prefix(values, 5)
     assert cfiles.prefixed_strings(block) == (values, 5)
-    assert binary_block.decode_prefix(block, min(first, len(values))) == values[first:]
+    assert native_stores.decode_prefix(block, min(first, len(values))) == values[first:]
 
 
 @pytest.mark.parametrize("kind", ["plain", "prefix"])
 def test_flipped_and_cut_string_blocks_are_read_or_refused(kind: str) -> None:
-    encode, decode = getattr(binary_block, f"encode_{kind}"), getattr(binary_block, f"decode_{kind}")
+    encode, decode = getattr(native_stores, f"encode_{kind}"), getattr(native_stores, f"decode_{kind}")
     block = encode([b"k%04d" % i * (i % 3) for i in range(40)])
     refused = 0
     for length in range(len(block)):
@@ -95,4 +95,4 @@ def test_flipped_and_cut_string_blocks_are_read_or_refused(kind: str) -> None:
 
 @given(st.binary(max_size=16))
 def test_short_keys_hash_as_the_twin_says(key: bytes) -> None:
-    assert bloom.key_hash(key) == cfiles.city_hash64(key)
+    assert key_hash(key) == cfiles.city_hash64(key)

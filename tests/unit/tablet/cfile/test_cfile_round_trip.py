@@ -15,19 +15,11 @@ from support.effort import tries
 from support.files import cfiles
 from support.files.blocks import cells, column, one_column
 
-from kudu_storage._native.base.disk import Disk
-from kudu_storage._native.cfile.block_sink import BlockSink
-from kudu_storage._native.cfile.cursor import ColumnCursor
-from kudu_storage._native.cfile.reader import CFileReader
-from kudu_storage._native.cfile.writer import BloomWriter, CFileWriter
-from kudu_storage._native.columns.block import ColumnBlock
-from kudu_storage._native.columns.predicates import ColumnTests
-from kudu_storage._native.deltas.apply import DeltaApplier
-from kudu_storage._native.rows.layout import RowLayout
-from kudu_storage._native.rows.mvcc import Snapshot
-from kudu_storage._native.scans.bloom_reader import BloomReader
-from kudu_storage._native.scans.rowset import RowSetReader
-from kudu_storage._native.testing.recording_disk import RecordingDisk
+from kudu_storage._native.base import Disk
+from kudu_storage._native.rows import ColumnBlock, ColumnTests, RowLayout, Snapshot
+from kudu_storage._native.stores import BlockSink, BloomWriter, CFileReader, CFileWriter, ColumnCursor, DeltaApplier
+from kudu_storage._native.tablet import BloomReader, RowSetReader
+from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.errors import BadFormat, DiskError, InvalidArgument
 from kudu_storage.fs.files.memory_file import create_memory_file
 from kudu_storage.schema import types

@@ -9,11 +9,8 @@ import pytest
 from support.files import cfiles
 from support.fixtures import NO_RECORDINGS, fixtures_root
 
-from kudu_storage._native.cfile.block_sink import BlockSink
-from kudu_storage._native.cfile.cursor import ColumnCursor
-from kudu_storage._native.cfile.reader import CFileReader
-from kudu_storage._native.cfile.writer import BloomWriter, CFileWriter
-from kudu_storage._native.scans.bloom_reader import BloomReader
+from kudu_storage._native.stores import BlockSink, BloomWriter, CFileReader, CFileWriter, ColumnCursor
+from kudu_storage._native.tablet import BloomReader
 from kudu_storage.fs.files.pb_container import read_single
 from kudu_storage.protos import message_class
 from kudu_storage.tablet.cfile.block_source import open_column_file

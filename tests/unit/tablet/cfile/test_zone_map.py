@@ -11,8 +11,7 @@ from support.effort import tries
 from support.files import cfiles, zone_maps
 from support.files.blocks import cells, one_column
 
-from kudu_storage._native.cfile.writer import CFileWriter
-from kudu_storage._native.cfile.zone_map import ZONE_MAP_KEY
+from kudu_storage._native.stores import ZONE_MAP_KEY, CFileWriter
 from kudu_storage.common.limits import ZONE_MAP_BYTES_MAX
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.schema import types

@@ -1,1 +1,0 @@
-"""Applies each logged operation to the right store."""

@@ -1,3 +1,0 @@
-# Looking ahead, for other native modules; nothing is visible from Python but the class.
-class KeysAhead:
-    def __init__(self) -> None: ...

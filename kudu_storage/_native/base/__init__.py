@@ -1,1 +1,0 @@
-"""System calls, atomics, memory, locks, checksums: what all higher layers use."""

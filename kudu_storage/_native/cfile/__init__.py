@@ -1,1 +1,0 @@
-"""Column files: encodings, indexes, bloom filters, the cache of their blocks."""

@@ -1,1 +1,0 @@
-"""Deltas: changes to flushed rows, in memory and in delta files."""

@@ -1,1 +1,0 @@
-"""Bytes of protobuf messages, numbers and text, and the codecs."""

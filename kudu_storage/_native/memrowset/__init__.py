@@ -1,1 +1,0 @@
-"""Rows in memory, with their versions."""

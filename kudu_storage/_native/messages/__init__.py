@@ -1,1 +1,0 @@
-"""Fast codecs for krpc frames and for the usual forms of consensus messages."""

@@ -1,1 +1,0 @@
-"""Produces the output rows of flushes and compactions."""

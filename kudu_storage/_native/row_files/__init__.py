@@ -1,1 +1,0 @@
-"""Parsers that turn CSV and JSON into blocks of typed columns."""

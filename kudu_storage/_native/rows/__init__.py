@@ -1,1 +1,0 @@
-"""Single rows and row operations: layouts, keys, requests and MVCC snapshots."""

@@ -1,3 +1,0 @@
-# Client schemas, for other native modules; nothing is visible from Python but the class.
-class ClientSchemas:
-    def __init__(self) -> None: ...

@@ -1,1 +1,0 @@
-"""Reading rowsets: in full, by range and by key."""

@@ -1,0 +1,29 @@
+from types import FrameType
+from typing import final
+
+from kudu_storage._native.base import Disk
+
+# -- testing/line_interrupts.pyx ---------------------------------------------------------------------------------------
+@final
+class LineInterrupt:
+    lines: int
+    where: str
+    def __init__(self, at: int, signum: int, not_in: str) -> None: ...
+    def __call__(self, frame: FrameType, event: str, argument: object) -> LineInterrupt | None: ...
+
+# -- testing/recording_disk.pyx ----------------------------------------------------------------------------------------
+class RecordingDisk(Disk):
+    """A Disk for tests: it records every call, and can fail or block chosen ones."""
+
+    awaited: bool
+
+    def fail(self, kind: str, attempt: int, error: int, *, partial: int = 0, onwards: bool = False) -> None: ...
+    def hold(self, kind: str, calls: int = -1) -> None: ...
+    def release(self) -> None: ...
+    @property
+    def waiting(self) -> int: ...
+    def attempts(self, kind: str) -> int: ...
+    def calls(self) -> list[tuple[str, int, int, int, int, int, bytes]]: ...
+    def __len__(self) -> int: ...
+
+CALL_NAMES: dict[int, str]

@@ -1,1 +1,0 @@
-"""Fault injection for the tests, which must be compiled. No product code imports this package."""

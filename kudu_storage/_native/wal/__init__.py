@@ -1,1 +1,0 @@
-"""The log: entries, segments, group commit, cache and index."""

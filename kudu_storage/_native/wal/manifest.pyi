@@ -1,1 +1,0 @@
-MANIFEST_NAME: str
