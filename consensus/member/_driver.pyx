@@ -1,12 +1,11 @@
 """The native base of Driver, which runs for each batch: it offers inputs to the fast path and performs its effects.
 
-driver.py has the other half, and its invariants (member/driver.D1 to member/driver.D5) hold for both.
-docs/internals/fast_path.md has a diagram.
+driver.py has the other half, and its invariants hold for both. docs/internals/fast_path.md has a diagram.
 
-Y1  The fast path is offered an input only when the core could take one: no step is running, no effect is waiting, and
-    no other input is queued. Queued proposals may be overtaken, because they have no log index yet.
-Y2  Only the common case of each effect is handled here. From the first other case on, driver.py performs the effects.
-Y3  Only operations open the fast path. An idle group's heartbeats would pay for opening it and gain nothing.
+- The fast path is offered an input only when the core could take one: no step is running, no effect is waiting, and no
+  other input is queued. Queued proposals may be overtaken, because they have no log index yet.
+- Only the common case of each effect is handled here. From the first other case on, driver.py performs the effects.
+- Only operations open the fast path. An idle group's heartbeats would pay for opening it and gain nothing.
 Hooks that the subclass provides: feed(), fail(), _run() and _perform_effects().
 Runs on one loop's thread.
 """
@@ -118,7 +117,7 @@ cdef class DriverBase(FastPathEntry):
         if leader_id in self._ahead or not self.may_offer(update.count > 0):
             return False
         latest = <object> max(update.time_floor, update.last_timestamp, update.safe_time)
-        if not self._clock.is_plausible(latest):    # driver.py rejects such a message (member/driver.D5).
+        if not self._clock.is_plausible(latest):    # driver.py rejects such a message.
             return False
         if not self.fast_path.update(self._now_us, self._random.draw(), leader_id, update.term, update.preceding_index,
                                      update.count, update.size_bytes, update.committed_index,
@@ -143,7 +142,7 @@ cdef class DriverBase(FastPathEntry):
         return True
 
     cdef bint may_offer(self, bint opens) except -1:
-        """Whether the fast path may take an input: nothing precedes it, and only operations open the path (Y1, Y3)."""
+        """Whether the fast path may take an input: nothing precedes it, and only operations open the path."""
         if self.wire is None or self._running or self._blocked is not None or self.failure is not None:
             return False
         if self.fast_path is None or not self.fast_path.is_open:
@@ -171,7 +170,7 @@ cdef class DriverBase(FastPathEntry):
             try:
                 while at < fast_path.effect_count and self.failure is None:
                     if not self.perform(&fast_path.effects[at], payload, token):
-                        # driver.py performs the rest (Y2).
+                        # driver.py performs the rest.
                         self._perform_effects(fast_path.take_effects(at, payload, token), 0)
                     at += 1
             finally:

@@ -1,7 +1,6 @@
 """The native base of ReplicaLog, which runs for each batch: appends, durability notices, reads from the log cache.
 
-log_port.py has the other half: the core's own operations, truncation, and reads from disk. Its invariants
-(log_port.L1 to log_port.L5) hold here too.
+log_port.py has the other half: the core's own operations, truncation, and reads from disk. Its invariants hold for both.
 The subclass provides _append_own() for the Raft core's own operations.
 Runs on one loop's thread.
 """
@@ -76,7 +75,7 @@ cdef class ReplicaLogBase:
     # -- appending -----------------------------------------------------------------------------------------------------
     def append(self, batch, runs, payload, timestamp):
         cdef int64_t size_bytes = 0
-        # If the append before this one fails, this one must fail too (log_port.L5).
+        # If the append before this one fails, this one must fail too.
         self._writer.predecessor = predecessor = _last_token(self._pending)
         try:
             token = self._append_own(runs[0], timestamp) if payload is None else payload.write_to(self, runs)

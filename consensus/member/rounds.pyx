@@ -1,13 +1,12 @@
 """Proposals in flight (Kudu's consensus rounds): the operation that each waits for, and its deadline. Opens nothing.
 
-P1  Each waiter is notified exactly once, with a result or an error.
-P2  A proposal is reported as certainly not applied only if it was rejected before it was appended, or once an operation
-    of a higher term is committed at or below its index. Being replaced in this log proves nothing: another replica may
-    still have it and become the next leader (docs/internals/raft.md, return of an old leader).
-P3  Terms in a log never decrease, so waiters are ordered by term and index.
-T1  A proposal expires at most 1/TICKS_PER_S s late, and never early.
-T2  A completed proposal leaves the timer wheel at once, so memory depends on the proposals in flight, not on the
-    timeout.
+- Each waiter is notified exactly once, with a result or an error.
+- A proposal is reported as certainly not applied only if it was rejected before it was appended, or once an operation
+  of a higher term is committed at or below its index. Being replaced in this log proves nothing: another replica may
+  still have it and become the next leader (docs/internals/raft.md, return of an old leader).
+- Terms in a log never decrease, so waiters are ordered by term and index.
+- A proposal expires at most 1/TICKS_PER_S s late, and never early.
+- A completed proposal leaves the timer wheel at once, so memory depends on the proposals in flight, not on the timeout.
 Runs on one loop's thread.
 """
 
@@ -160,8 +159,8 @@ cdef class Rounds:
             self._waiting.popleft()
 
     cdef int _replace_head(self, int64_t term, int64_t first, int64_t last) except -1:
-        """Abort the first batch, which a higher term has replaced for good (P2). Each call's error names the operation
-        at its own first index, or else the one that proves that none of its operations can be committed."""
+        """Abort the first batch, which a higher term has replaced for good. Each call's error names the operation at
+        its own first index, or else the one that proves that none of its operations can be committed."""
         cdef _Waiting head = self._waiting.popleft()
         cdef int64_t index = head.next
         cdef Call call

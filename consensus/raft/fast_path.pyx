@@ -1,10 +1,10 @@
 """The fast path of replication: Raft's steady state on C integers. Pure. See docs/internals/fast_path.md.
 
-X1  An input that the fast path takes has the same effects as in the core, in the same order, and leaves the same state.
-X2  An input that does not qualify changes nothing: each method checks all its conditions before it changes state.
-X3  While the fast path is open, the core's state is stale. `Raft` calls write_back() before it exposes the state, and
-    close() before each step.
-X4  Any thread may read the state. So neither a step nor write_back() runs Python code, which could switch threads.
+- An input that the fast path takes has the same effects as in the core, in the same order, and leaves the same state.
+- An input that does not qualify changes nothing: each method checks all its conditions before it changes state.
+- While the fast path is open, the core's state is stale. `Raft` calls write_back() before it exposes the state, and
+  close() before each step.
+- Any thread may read the state. So neither a step nor write_back() runs Python code, which could switch threads.
 
 Functions are named after their counterparts in the core, where the reasons are explained. tests/sim runs both side by
 side.
@@ -118,8 +118,7 @@ cdef class FastPath:
     def write_back(self):
         if self.written_back_steps == self.steps:
             return
-        # Finalizers run Python code (X4), so pause the garbage collector and keep the replaced RPCs alive until the
-        # end.
+        # Finalizers run Python code, so pause the garbage collector and keep the replaced RPCs alive until the end.
         cdef bint collects = PyGC_Disable()
         try:
             replaced = list(self.state.waiting)

@@ -16,7 +16,7 @@ cdef class ApplierBase:
     cdef public bint _closed
     cdef public bint _held              # a reader is using the state
     cdef public object _idle          # a future that is done when this is not busy
-    cdef public bint is_in_doubt        # An outcome waits for the other members (replica/agreement.C2).
+    cdef public bint is_in_doubt        # An outcome waits for the other members.
     cdef public bint _stops_at_doubt    # No further operation is applied meanwhile.
     cdef public int64_t watched_index   # _reached() is called once this is applied.
     cdef object _on_applied, _time

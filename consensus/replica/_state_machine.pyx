@@ -95,7 +95,7 @@ cdef class ApplierBase:
         cdef double begun_s = loop_time(self._time) - self._spent_s
         cdef list results
         while self.applied < self.committed:
-            if self._spent_s > SLICE_S:      # yield (state_machine.A2), even if each result triggers another commit
+            if self._spent_s > SLICE_S:      # yield, even if each result triggers another commit
                 self._resume()
                 break
             if not self._batches:
@@ -150,7 +150,7 @@ cdef class ApplierBase:
         return None
 
     cdef object _apply_request(self, apply, operation, payload):
-        """Return the response to a client's request (state_machine.A5), or a coroutine that does."""
+        """Return the response to a client's request, or a coroutine that does."""
         index = operation.index
         key = self._requests.admit(payload, index)
         if type(key) is bytes:

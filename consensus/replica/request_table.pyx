@@ -1,11 +1,11 @@
 """The requests of clients that a replica has applied, by which it applies each of them only once. Pure.
 
-Q1  Whether a request is applied depends on the log alone, so all members decide alike. In particular it depends neither
-    on a clock nor on the size of a result. Changing a limit in _REPLICATED would make members of two releases diverge.
-Q2  A client's session is forgotten when it is the least recently used one and the table is full. A request carries the
-    highest log index that its client knew before its first attempt. If something may have been forgotten since then,
-    the request is stale and is not applied.
-Q3  Outcomes are a cache of this member's own. The retry of a request whose outcome is gone is not applied either.
+- Whether a request is applied depends on the log alone, so all members decide alike. In particular it depends neither
+  on a clock nor on the size of a result. Changing a limit in _REPLICATED would make members of two releases diverge.
+- A client's session is forgotten when it is the least recently used one and the table is full. A request carries the
+  highest log index that its client knew before its first attempt. If something may have been forgotten since then, the
+  request is stale and is not applied.
+- Outcomes are a cache of this member's own. The retry of a request whose outcome is gone is not applied either.
 
 In a snapshot, with little-endian numbers:
 
@@ -79,7 +79,7 @@ cdef class RequestTable:
         return found
 
     def remember(self, tuple key not None, bytes outcome not None):
-        """Keep the outcome of the request that was admitted last, for its retries (Q3)."""
+        """Keep the outcome of the request that was admitted last, for its retries."""
         if key[0] in self._sessions and len(outcome) <= self._outcome_bytes_max:
             self._outcomes[key] = outcome
             self._outcome_bytes += len(outcome)

@@ -1,8 +1,8 @@
 """The native base of TabletMachine (machine.py), which applies each committed batch to a tablet's rows.
 
 Hooks that the subclass provides: _has_backlog() and _wait_for_memory() when memory is full, _apply_alone() for an
-operation that cannot be part of a batch, and _report_memory() to report memory use. machine.M1 to machine.M3 hold here.
-Runs on one loop's thread, except for the method that says otherwise.
+operation that cannot be part of a batch, and _report_memory() to report memory use. The invariants of machine.py hold
+here too. Runs on one loop's thread, except for the method that says otherwise.
 """
 
 cdef enum:
@@ -36,7 +36,7 @@ cdef class MachineBase:
 
     # -- ports.StateMachine --------------------------------------------------------------------------------------------
     def begin(self, runs, payload):
-        """Nothing is prepared before an operation is committed (machine.M2)."""
+        """Nothing is prepared before an operation is committed."""
 
     def commit(self, int64_t index):
         if index <= self._committed:

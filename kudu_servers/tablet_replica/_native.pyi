@@ -74,7 +74,7 @@ class ProposerBase:
     _decider: Decider
     _member: Member
     _in_flight: dict[tuple[bytes, int], Outcome]    # by client and number
-    _admission: Admission | None                    # None: writes wait (proposer.L1), or this replica does not lead
+    _admission: Admission | None                    # None: writes wait, or this replica does not lead
 
     def __init__(self, shared: Shared, store: ReplicaStore, member: Member) -> None: ...
     def write(self, write: Proposal, request: Request) -> None:

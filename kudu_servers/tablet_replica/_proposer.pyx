@@ -2,8 +2,7 @@
 
     WriteHandler -> ProposerBase.write -> the member -> stamp -> the log ... applied -> _Write -> the requests
 
-proposer.py handles the rare cases, and its invariants (proposer.L1 to proposer.L3) hold here too. Stages measures
-these steps once per batch:
+proposer.py handles the rare cases, and its invariants hold here too. Stages measures these steps once per batch:
 
     received --queue--> proposed --replicate--> committed --apply--> responded
                            └──append, sync──> logged            (the log measures these two itself)
@@ -140,7 +139,7 @@ cdef class ProposerBase:
         return 0
 
     cdef bint is_known(self, tuple key, Request request, int consistency) except -1:
-        """Whether this retries a write that is applied or in flight, whose response it then shares (proposer.L2)."""
+        """Whether this retries a write that is applied or in flight, whose response it then shares."""
         cdef _Write waiting = self._in_flight.get(key)
         if waiting is not None:
             request.trace = waiting.requests[0].trace
@@ -155,7 +154,7 @@ cdef class ProposerBase:
         return True
 
     cdef bint waits_for_memory(self, write, Request request) except -1:
-        """Whether the write is held for memory, or behind one that is (memory_gate.G1). Raises if it is rejected."""
+        """Whether the write is held for memory, or behind one that is. Raises if it is rejected."""
         gate = self.shared.memory
         if self.is_admitted or (not self.held_count and gate.admit_write(request)):
             return False

@@ -419,8 +419,8 @@ class Applier:
 
         Args:
             frozen: a MemRowSet that is being flushed: its rows are changed there.
-            frozen_outputs: the rowsets that it becomes, from its flush's second half on (A5).
-            stores: the flushed rowsets. outputs: the output rowsets of those that are being compacted (A5).
+            frozen_outputs: the rowsets that it becomes, from its flush's second half on.
+            stores: the flushed rowsets. outputs: the output rowsets of those that are being compacted.
         """
     def take_failures(self) -> list[FailedRow]:
         """Rows refused since the last call, up to failures_max a write."""
@@ -454,7 +454,7 @@ class Decision:
     """
 
     is_sparse: bool
-    """Set it before resolve() to decide only the operations that have a condition (D4)."""
+    """Set it before resolve() to decide only the operations that have a condition."""
 
     def __init__(self, projection: Projection, read: Callable[[bytes, int], list[Any] | None],
                  pending: dict[bytes, PendingRow], limits: Any, version_column_id: int | None,
@@ -499,7 +499,7 @@ class LoggedWrites:
 
     Args:
         named: of the superblock with which the tablet was opened; needed for writes that have a COMMIT.
-        found_until: writes up to this index may be in a rowset although they have no COMMIT (applier.A7).
+        found_until: writes up to this index may be in a rowset although they have no COMMIT.
         cell_bytes_max, key_bytes_max: rows of writes without a COMMIT are refused above these; 0: none is.
     """
 
@@ -703,7 +703,7 @@ class LogApplierBase:
     def _apply(self, part: Buffer, last: int, newest: int, allowance_bytes: int = 0) -> Applied:
         """Under rows.applying. With an allowance it may return None, as LogFollower.apply() does."""
     def _commit(self, entries: bytes) -> None:
-        """Queue COMMITs, to be written with what comes next. Raises NoSpace (log_retention.K1), LogPoisoned."""
+        """Queue COMMITs, to be written with what comes next. Raises NoSpace, LogPoisoned."""
 
 # -- replay/tally.pyx --------------------------------------------------------------------------------------------------
 class LogTally:
@@ -752,7 +752,7 @@ class PendingWindow:
         """(term, index, op_type, timestamp, request, result) of the pending operations, in order. `request` is None
         when it has none or was left in its segment, `result` when the operation has no COMMIT."""
     def check(self) -> None:
-        """Derive P1 and P2 afresh. Raises InternalError."""
+        """Derive the state of the slots and their bytes afresh. Raises InternalError."""
 
 # -- replay/replayer.pyx -----------------------------------------------------------------------------------------------
 DONE: int

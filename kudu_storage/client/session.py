@@ -4,21 +4,21 @@
     sync         apply() sends and waits
     background   apply() buffers; a batch is sent when it fills half a buffer, or a second after its first operation
 
- G1  Each operation that apply() accepted has one outcome: it was applied, its error is in get_pending_errors(), or
-     discard() dropped it. The operations of a flush that Ctrl-C interrupted have an error.
- G2  At most `max_num` buffers exist: apply() waits for the response to one before it starts another.
- G3  Closing the client writes the buffered operations, unless an exception has left their manual session. A manual
-     session that is dropped, or outlives the program, writes nothing: its batch may be unfinished, or older than
-     other writes. That, and a failure that no call has raised, fail the client's close(), or else the exit.
- G4  A table's batches are written one after the other, so operations on a row keep their order. (Kudu's clients promise
-     that only within one batch.) In the mode `sync`, that holds for the calls of each thread.
- G5  flush() returns when all earlier operations have their outcomes, whichever thread applied or sent them.
- G6  After a fork, operations belong to the process that applied them: the child starts with none.
- G7  A signal handler may call a session that its thread is already in. The lock is taken only within `uninterrupted`,
-     `not_reentered` or on the event loop, and a batch that was taken is completed by the loop, not by a caller that the
-     handler may have suspended.
- G8  An atomic session sends a flush as one request, or not at all. Only its own flush() or close() sends it, because
-     its batch may be unfinished.
+- Each operation that apply() accepted has one outcome: it was applied, its error is in get_pending_errors(), or
+  discard() dropped it. The operations of a flush that Ctrl-C interrupted have an error.
+- At most `max_num` buffers exist: apply() waits for the response to one before it starts another.
+- Closing the client writes the buffered operations, unless an exception has left their manual session. A manual session
+  that is dropped, or outlives the program, writes nothing: its batch may be unfinished, or older than other writes.
+  That, and a failure that no call has raised, fail the client's close(), or else the exit.
+- A table's batches are written one after the other, so operations on a row keep their order. (Kudu's clients promise
+  that only within one batch.) In the mode `sync`, that holds for the calls of each thread.
+- flush() returns when all earlier operations have their outcomes, whichever thread applied or sent them.
+- After a fork, operations belong to the process that applied them: the child starts with none.
+- A signal handler may call a session that its thread is already in. The lock is taken only within `uninterrupted`,
+  `not_reentered` or on the event loop, and a batch that was taken is completed by the loop, not by a caller that the
+  handler may have suspended.
+- An atomic session sends a flush as one request, or not at all. Only its own flush() or close() sends it, because its
+  batch may be unfinished.
 Threads may share a session.
 """
 import asyncio
@@ -182,7 +182,7 @@ class Session:
         self._pid = os.getpid()                         # last: other threads read it without a lock
 
     def _own(self) -> None:
-        """Leave what was applied before a fork to the parent (G6): its locks and threads are there, too."""
+        """Leave what was applied before a fork to the parent: its locks and threads are there, too."""
         if os.getpid() != self._pid:
             with uninterrupted, process_lock():
                 if os.getpid() == self._pid:
@@ -327,7 +327,7 @@ class Session:
             self._drop_unsent()
 
     def _write_unobserved(self) -> None:
-        """Flush unless the batch may be unfinished (G3, G8), and leave the errors to a later call."""
+        """Flush unless the batch may be unfinished, and leave the errors to a later call."""
         if self._pid == os.getpid() and (self._gathering or self._sent) \
                 and (self._mode == "background" or not (self._is_atomic or self._is_abandoned)):
             errors = self._client._run_direct(_Flush(self))
@@ -517,7 +517,7 @@ class Session:
 
 
 class _Flush:
-    """Writes the operations of `alone`, or else the buffered ones, on the loop (G7). Implements DirectCall.
+    """Writes the operations of `alone`, or else the buffered ones, on the loop. Implements DirectCall.
 
     Its result is their errors.
     """

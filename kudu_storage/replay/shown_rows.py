@@ -1,6 +1,6 @@
 """Decides which rows of a replayed replica can be shown, and as of when, and returns them as a readable tablet.
 
-- Rows are shown only as far as the log alone proves them (judge.pyx, schema_evidence.py).
+- Rows are shown only as far as the log alone proves them (judge.pxd, schema_evidence.py).
 - If rowsets may hold later operations, rows are shown as of the last operation before a problem.
 """
 import time

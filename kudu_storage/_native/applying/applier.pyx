@@ -14,7 +14,7 @@ cdef enum Place:
     PLACE_ROWS = 1              # in the MemRowSet
     PLACE_FROZEN = 2            # in the one that is being flushed
     PLACE_STORE = 3             # on disk
-    PLACE_SPILLED = 4           # on disk, in place of the MemRowSet (A9)
+    PLACE_SPILLED = 4           # on disk, in place of the MemRowSet
 
 cdef struct Found:
     Place place
@@ -245,7 +245,7 @@ cdef int _find_by_key(Applier self, const DecodedRow* row, int64_t ahead, Found*
 
 
 cdef bint _find_spilled(Applier self, const DecodedRow* row, Found* found) except -1 nogil:
-    """Return whether the row in hand is live in a spilled rowset, and set its place if so (A9)."""
+    """Return whether the row in hand is live in a spilled rowset, and set its place if so."""
     cdef const KeyPlace* place = self.spilled_ahead.place(self.spilled_number) if self.spilled_number >= 0 else NULL
     found.store = NULL
     if place != NULL:

@@ -1,11 +1,11 @@
 """Decides a write before it is logged, and rewrites it into plain operations that every replica applies alike.
 
-D1  A row's outcome is the one that the applier will find: the same limits, and the rules of judge.pxd.
-D2  Operations keep their numbers and their indirect data. An increment becomes an UPDATE with the sums, and a stale
-    upsert an INSERT_IGNORE. One that only the leader can reject becomes an UPDATE of no column, which all replicas reject.
-D3  A cell is UNREAD only if no unapplied write has changed it, so the snapshot has its value.
-D4  A sparse decision is for the inserts, updates or deletes of distinct rows, which the caller has compared. It passes
-    over the updates and deletes without a condition, so `changed` is incomplete.
+- A row's outcome is the one that the applier will find: the same limits, and the rules of judge.pxd.
+- Operations keep their numbers and their indirect data. An increment becomes an UPDATE with the sums, and a stale upsert
+  an INSERT_IGNORE. One that only the leader can reject becomes an UPDATE of no column, which all replicas reject.
+- A cell is UNREAD only if no unapplied write has changed it, so the snapshot has its value.
+- A sparse decision is for the inserts, updates or deletes of distinct rows, which the caller has compared. It passes
+  over the updates and deletes without a condition, so `changed` is incomplete.
 One thread at a time.
 """
 
@@ -201,7 +201,7 @@ cdef class Decision:
         return None
 
     cdef Verdict _judge_alone(self) noexcept:
-        """Why the applier rejects the row without looking for its key, or VERDICT_NOTHING (D1)."""
+        """Why the applier rejects the row without looking for its key, or VERDICT_NOTHING."""
         cdef const DecodedRow* row = self.row
         cdef bint may_insert = is_insert(row.op) or is_upsert(row.op)
         cdef int32_t i
@@ -277,7 +277,7 @@ cdef class Decision:
         return after
 
     cdef size_t _keep_only_key(self, uint8_t* operation) noexcept:
-        """Turn an operation into an UPDATE of no column (D2), and return its size. The key's cells come first."""
+        """Turn an operation into an UPDATE of no column, and return its size. The key's cells come first."""
         cdef size_t size = self._head_bytes()
         cdef int32_t i
         memset(operation, 0, size)

@@ -1,11 +1,11 @@
 """Decides the outcome of a row operation. Pure. The same rules serve for new writes, for logged writes
 without a COMMIT, and for those whose COMMIT records their results.
 
-J1  Without a COMMIT the row's state decides, as on a server (tablet/tablet.cc).
-J2  What a COMMIT says is not decided again. Where the row cannot have been in the state that this takes, log and rows
-    contradict each other.
-J3  In a log whose beginning is missing a row is unknown until an operation tells all of it. A row counts only if its whole
-    content follows from operations of the log.
+- Without a COMMIT the row's state decides, as on a server (tablet/tablet.cc).
+- What a COMMIT says is not decided again. Where the row cannot have been in the state that this takes, log and rows
+  contradict each other.
+- In a log whose beginning is missing a row is unknown until an operation tells all of it. A row counts only if its whole
+  content follows from operations of the log.
 """
 
 cdef enum RowKnowledge:
@@ -58,7 +58,7 @@ cdef inline Verdict judge_fault(RowFault fault) noexcept nogil:
 
 
 cdef inline Verdict judge_open(int op, bint is_live, bint changes, bint sets_immutable) noexcept nogil:
-    """What a server makes of an operation (J1). `changes`: it sets a column that may change."""
+    """What a server makes of an operation. `changes`: it sets a column that may change."""
     if is_insert(op):
         if not is_live:
             return VERDICT_INSERT
@@ -83,7 +83,7 @@ cdef inline Verdict judge_open(int op, bint is_live, bint changes, bint sets_imm
 
 
 cdef inline Verdict judge_unknown(int op, RowOutcome outcome, bint sets_all) noexcept nogil:
-    """Of a row that the log says nothing about yet (J3). A COMMIT that a restart rewrote does not tell an operation of an
+    """Of a row that the log says nothing about yet. A COMMIT that a restart rewrote does not tell an operation of an
     _IGNORE kind that was ignored from one that did something."""
     cdef bint did_it = outcome == OUTCOME_MUTATED or (outcome == OUTCOME_FLUSHED and op < ROW_INSERT_IGNORE)
     if is_insert(op):
@@ -110,7 +110,7 @@ cdef inline Verdict judge_row(int op, RowOutcome outcome, RowKnowledge row, bint
     verdict = judge_open(op, row == ROW_LIVE, changes, sets_immutable)
     if outcome == OUTCOME_OPEN or VERDICT_INSERT <= verdict <= VERDICT_DELETE:
         return verdict
-    # J2. A restart marks operations that were ignored as flushed, too, and an UPSERT of a key alone leaves a live row as it is.
+    # A restart marks operations that were ignored as flushed, too, and an UPSERT of a key alone leaves a live row as it is.
     if (outcome == OUTCOME_FLUSHED and op >= ROW_INSERT_IGNORE) or (verdict == VERDICT_NOTHING and is_upsert(op)):
         return VERDICT_NOTHING
     return VERDICT_CONTRADICTION

@@ -3,8 +3,8 @@
 Each bloom filter is then fetched once for all of its keys, and each block of keys is decoded once for all of its rows,
 whatever order the writes have them in.
 
-A1  A place is that of the key in its rowset, where rows never move: it holds whatever is applied in between. A row that was live
-    when it was found may be dead when its turn comes, never the other way.
+A place is that of the key in its rowset, where rows never move: it holds whatever is applied in between. A row that was live
+when it was found may be dead when its turn comes, never the other way.
 May not touch: the log, rows. One thread at a time; reads column files.
 """
 

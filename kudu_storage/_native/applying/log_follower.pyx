@@ -1,12 +1,12 @@
 """Applies batches of replicated operations in log order, and builds their COMMITs.
 
-F1  No Python runs for an operation, and the GIL is taken for a client's schema that was not met before, alone.
-F2  Each operation that was applied has its COMMIT in what is returned, whatever its type.
-F3  A schema change is not applied here, nor anything behind it.
-F4  Nor is a late write, unless the caller allows it: one whose timestamp is not above all that was applied. A Kudu leader
-    gives a COMMIT_WAIT write a timestamp of the future, and the next writes earlier ones.
-F5  A thread that may not wait finds all keys of a write before it changes a row, within its allowance
-    (set_thread_allowance()). The first write for which that fails is left for another thread, with all behind it.
+- No Python runs for an operation, and the GIL is taken for a client's schema that was not met before, alone.
+- Each operation that was applied has its COMMIT in what is returned, whatever its type.
+- A schema change is not applied here, nor anything behind it.
+- Nor is a late write, unless the caller allows it: one whose timestamp is not above all that was applied. A Kudu leader
+  gives a COMMIT_WAIT write a timestamp of the future, and the next writes earlier ones.
+- A thread that may not wait finds all keys of a write before it changes a row, within its allowance
+  (set_thread_allowance()). The first write for which that fails is left for another thread, with all behind it.
 May not touch: the log. One thread at a time.
 """
 
@@ -18,9 +18,9 @@ cdef struct Run:
     int64_t term                # of the operation in hand
     uint64_t timestamp          # the highest one applied
     uint64_t ordered            # the same, of operations that no later one can be below
-    uint64_t newest             # F4: the highest one of the tablet; 0: late writes are applied too
+    uint64_t newest             # the highest timestamp of the tablet; 0: late writes are applied too
     bint stopped                # before a schema change or a late write
-    bint waits                  # for the disk; else F5
+    bint waits                  # for the disk; otherwise it stops at a write whose keys are not at hand
     ByteBuffer commits
     ByteBuffer replies          # for each operation a ReplyHeader, then its WriteResponsePB
 

@@ -1,9 +1,9 @@
 """Decodes logged write requests and passes them to an Applier. Used by replay, by tablet bootstrap and by
 followers.
 
-G1  A write that brought its COMMIT's results does what they say; one without does what the rows' state allows.
-G2  A write whose rows are all in flushed stores, by its COMMIT, is passed over without decoding a row.
-G3  Python runs once for each schema of a client, never for an operation or a row.
+- A write that brought its COMMIT's results does what they say; one without does what the rows' state allows.
+- A write whose rows are all in flushed stores, by its COMMIT, is passed over without decoding a row.
+- Python runs once for each schema of a client, never for an operation or a row.
 May not touch: files but rowsets' keys, locks. One thread at a time.
 """
 
@@ -16,9 +16,9 @@ cdef class LoggedWrites:
     cdef readonly Applier applier
     cdef ClientSchemas schemas
     cdef Slice wanted_schema        # points into the request
-    cdef uint32_t cell_bytes_max    # applier.A6; 0: there is no limit, for either
+    cdef uint32_t cell_bytes_max    # of the rows of a new write; 0: there is no limit, for either
     cdef size_t key_bytes_max
-    cdef int64_t found_until        # applier.A7 holds for operations up to this index
+    cdef int64_t found_until        # writes up to this index may be in a rowset although they have no COMMIT
     cdef bint is_committing         # the writes in hand are those of a transaction that has committed
 
     # Applies a WriteRequestPB. The caller sets what `write` says of index, time and COMMIT.

@@ -41,7 +41,7 @@ cdef class LoggedWrites:
         return self.applier.apply_write(write)
 
     cdef int _pass_over(self, Slice results, bint trusts_marks) noexcept nogil:
-        """1: no row of a committed write changed a store that is active, so its rows need not be looked at (G2). 0: some may
+        """1: no row of a committed write changed a store that is active, so its rows need not be looked at. 0: some may
         have. -1: the COMMIT is malformed."""
         cdef Cursor cursor = cursor_of(results.data, results.size)
         cdef Counts* totals = &self.applier.totals

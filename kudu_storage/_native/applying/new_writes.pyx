@@ -1,5 +1,5 @@
-"""Passes new writes, the batches of an embedded tablet's sessions, to an Applier. The sizes of their rows are
-limited (applier.A6). One thread at a time.
+"""Passes new writes, the batches of an embedded tablet's sessions, to an Applier. The sizes of their rows are limited.
+One thread at a time.
 """
 
 

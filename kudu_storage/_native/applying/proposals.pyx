@@ -1,10 +1,10 @@
 """Prepares a client's write for a leader's log: parses it, validates each row, and encodes it in the log's memory.
 
-Q1  A write that passes the check can be applied by every replica, Kudu's too. A Kudu follower that cannot decode an
-    operation, or finds a row outside its partition, refuses it for ever, and the tablet stands still.
-Q2  The log gets only what was checked: the request is put together anew around the client's rows, with the tablet's own
-    description of the client's columns. Tokens and unknown fields stay out.
-Q3  The rows are copied once, from the frame into the batch that log, cache and peers share.
+- A write that passes the check can be applied by every replica, Kudu's too. A Kudu follower that cannot decode an
+  operation, or finds a row outside its partition, refuses it for ever, and the tablet stands still.
+- The log gets only what was checked: the request is put together anew around the client's rows, with the tablet's own
+  description of the client's columns. Tokens and unknown fields stay out.
+- The rows are copied once, from the frame into the batch that log, cache and peers share.
 One thread at a time.
 """
 

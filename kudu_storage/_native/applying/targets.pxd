@@ -1,9 +1,9 @@
 """The write path's view of flushed rowsets: which one has a key, whether the row is live, and where its deltas go.
 
-S1  A row is live unless its base was written dead or a DELETE came since: LiveRows knows the latest state, files and
-    memory together, and is kept true by the applier that puts changes into the store. It takes a bit a row once one is dead.
-S2  A key may be in several rowsets and is live in at most one (docs/internals/tablet.V7).
-S3  A table of stores never changes; another view has another table, of the same stores.
+- A row is live unless its base was written dead or a DELETE came since: LiveRows knows the latest state, files and memory
+  together, and is kept true by the applier that puts changes into the store. It takes a bit a row once one is dead.
+- A key may be in several rowsets and is live in at most one.
+- A table of stores never changes; another view has another table, of the same stores.
 One thread at a time: the applier's.
 """
 

@@ -1,11 +1,11 @@
 """The result tracker: responses to writes, built from their COMMITs and kept by request id. A retried write gets the
 response of its first attempt, from whichever replica leads by then.
 
-X1  Each replica notes each write that it applies or replays, so all know the same.
-X2  A request is new, completed or stale, and never new again while its client is known. It becomes stale when its client has
-    said that it has the response, or RESPONSE_S after it was applied.
-X3  A client is forgotten CLIENT_S after its last write.
-X4  Long responses take about twice LONG_BYTES_KEPT at most. Beyond that the oldest become stale early, each by itself.
+- Each replica notes each write that it applies or replays, so all know the same.
+- A request is new, completed or stale, and never new again while its client is known. It becomes stale when its client has
+  said that it has the response, or RESPONSE_S after it was applied.
+- A client is forgotten CLIENT_S after its last write.
+- Long responses take about twice LONG_BYTES_KEPT at most. Beyond that the oldest become stale early, each by itself.
 Times are those of operations. The GIL guards the table: nothing here lets go of it in the middle of a change.
 """
 
@@ -153,7 +153,7 @@ cdef _Client _client(WriteResults self, bytes client_id, int64_t stale_below, ui
 
 
 cdef int _count_response(WriteResults self, bytes response) except -1:
-    """X4, for a response that was added."""
+    """Count a response that was added, and make the oldest long ones stale if they take too much memory."""
     cdef _Client client
     if len(response) > SHORT_RESULT_BYTES_MAX:
         self.long_bytes += len(response)

@@ -1,10 +1,10 @@
 """A pool of large buffers for column blocks. Declared in buffer_pool.pxd. Does no I/O.
 
 Buffers lie in lists by size, eight lists for each power of two, so that at most an eighth is wasted.
- K1  No more than the limit are kept; buffers below 32 KiB or from 16 MiB on never are. A buffer that comes when
-     all room is taken drives out others, of each list in turn: sizes that are not asked for any more do not stay.
- K2  A list's buffers all hold at least the list's size, by malloc_usable_size().
- K3  A thread that finds the lock taken goes on to malloc or free, so a lock that a fork left taken does no harm.
+- No more than the limit are kept; buffers below 32 KiB or from 16 MiB on never are. A buffer that comes when all room
+  is taken drives out others, of each list in turn: sizes that are not asked for any more do not stay.
+- A list's buffers all hold at least the list's size, by malloc_usable_size().
+- A thread that finds the lock taken goes on to malloc or free, so a lock that a fork left taken does no harm.
 Builds with AddressSanitizer keep nothing, so that each buffer's end and end of life are watched.
 """
 

@@ -6,5 +6,5 @@ cdef int run_follow_ups(Py_ssize_t callback_count=*) except -1
 # Whether this thread is within run_follow_ups().
 cdef bint is_following_up() noexcept
 cpdef int follow_up(loop, callback) except -1
-# For sending a callback's responses (follow_ups.U3). Unlike follow_up(), it may call this one and earlier ones at once.
+# For sending a callback's responses. Unlike follow_up(), it may call this one and earlier ones at once.
 cdef int follow_up_first(loop, callback) except -1

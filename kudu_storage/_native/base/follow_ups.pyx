@@ -4,10 +4,10 @@ A turn of asyncio costs as much as all else that a follower does for a batch. Wh
 not wait for other sockets, is therefore called when the loop's present callback ends. Our own loops treat all
 callbacks of an iteration as one (rpc/core/loop_base.pyx).
 
-U1  Follow-ups are called in their order, never from within follow_up(). Their exceptions go to the loop's handler.
-U2  For each callback at most FOLLOW_UPS_MAX are called. The rest waits for the next turn, so sockets and timers get theirs.
-U3  Those of follow_up_first() precede all others, and are called as soon as FIRST_MAX of them wait. So responses leave
-    in runs: alternating between a handler and the kernel's network stack would slow both down.
+- Follow-ups are called in their order, never from within follow_up(). Their exceptions go to the loop's handler.
+- For each callback at most FOLLOW_UPS_MAX are called. The rest waits for the next turn, so sockets and timers get theirs.
+- Those of follow_up_first() precede all others, and are called as soon as FIRST_MAX of them wait. So responses leave in
+  runs: alternating between a handler and the kernel's network stack would slow both down.
 """
 
 cdef extern from *:

@@ -1,23 +1,23 @@
 """The hybrid clock: timestamps that only rise, made of this machine's clock and of what other processes say. Opens
 nothing. What a timestamp is made of: hybrid_time.py.
 
-H1  A timestamp is above all that were given or observed before. When the machine's clock was set back, timestamps stand
-    still but for their lowest bits until it has caught up.
-H2  A timestamp of another process is checked against this machine's clock or the latest timestamp here, whichever is
-    later: clocks that were ahead together and were set right have left later ones behind.
-H3  When the machine's clock leaps ahead while the process runs, timestamps follow at a pace that other processes
-    accept, or as soon as another's timestamp shows that the leap was right. So a leader whose clock alone is wrong
-    leads on. Only where `elapsed_us` is given: a process that talks to no other follows a leap at once.
-H4  It is safe to read at `latest` and at all times below it: whatever this clock orders later lies above (H1).
-H5  Threads share it without a lock, which would cost more than all else here. Between reading `_latest` and writing it
-    the GIL is held and no Python runs, so neither does another thread, a signal handler or a finalizer.
-H6  After keep_bound(), no timestamp is returned or observed before a bound at or above it is recorded.
-H7  A machine's clock that is ahead of the first reference counts as having leaped (H3), unless timestamps have passed
-    that reference already. Given a reference, the timestamps after a leap keep to it, and no longer gain on it.
-H8  Without any reference, the time that seems to have passed since the previous process can count as a leap too.
-H9  A leap may be right, as after a virtual machine was paused. If its owner looks for references, the clock is
-    unconfirmed from each leap until it gets one: its timestamps may lie in the past, so no write and no new snapshot
-    may take one.
+- A timestamp is above all that were given or observed before. When the machine's clock was set back, timestamps stand
+  still but for their lowest bits until it has caught up.
+- A timestamp of another process is checked against this machine's clock or the latest timestamp here, whichever is
+  later: clocks that were ahead together and were set right have left later ones behind.
+- When the machine's clock leaps ahead while the process runs, timestamps follow at a pace that other processes accept,
+  or as soon as another's timestamp shows that the leap was right. So a leader whose clock alone is wrong leads on. Only
+  where `elapsed_us` is given: a process that talks to no other follows a leap at once.
+- It is safe to read at `latest` and at all times below it: whatever this clock orders later lies above.
+- Threads share it without a lock, which would cost more than all else here. Between reading `_latest` and writing it
+  the GIL is held and no Python runs, so neither does another thread, a signal handler or a finalizer.
+- After keep_bound(), no timestamp is returned or observed before a bound at or above it is recorded.
+- A machine's clock that is ahead of the first reference counts as having leaped, unless timestamps have passed that
+  reference already. Given a reference, the timestamps after a leap keep to it, and no longer gain on it.
+- Without any reference, the time that seems to have passed since the previous process can count as a leap too.
+- A leap may be right, as after a virtual machine was paused. If its owner looks for references, the clock is
+  unconfirmed from each leap until it gets one: its timestamps may lie in the past, so no write and no new snapshot may
+  take one.
 """
 
 _log = logging.getLogger("kudu_storage.hybrid_clock")
@@ -35,7 +35,7 @@ def system_us():
 
 
 cdef class HybridClock:
-    """Gives hybrid timestamps to any number of threads (H5).
+    """Gives hybrid timestamps to any number of threads.
 
     Its owners, and what they use it for:
 
@@ -49,7 +49,7 @@ cdef class HybridClock:
 
     Args:
         wall_us: the machine's clock, microseconds since 1970; may be set back and forth.
-        elapsed_us: one that is never set, also microseconds, from any beginning (H3).
+        elapsed_us: one that is never set, also microseconds, from any beginning.
     """
 
     cdef object _wall_us, _elapsed_us
@@ -57,9 +57,9 @@ cdef class HybridClock:
     # Where the machine's clock stood when it was last followed, and where `elapsed_us` did. Replaced together.
     cdef int64_t _followed_us, _followed_at_us
     cdef bint _leaped, _has_reference, _was_compared
-    cdef public bint expects_references     # After a leap, it is unconfirmed until it gets a reference (H9).
+    cdef public bint expects_references     # After a leap, it is unconfirmed until it gets a reference.
     cdef int64_t _known_error_us            # how far the last reference has shown the machine's clock to be ahead
-    cdef object _bound, _raise_bound        # H6; both None without keep_bound()
+    cdef object _bound, _raise_bound        # both None without keep_bound()
     cdef object _bound_before_restart
 
     def __init__(self, wall_us=system_us, *, elapsed_us=None):
@@ -68,7 +68,7 @@ cdef class HybridClock:
         self._latest = self._bound_before_restart = 0
 
     def keep_bound(self, before_restart, raise_bound):
-        """Continue from the bound that the previous process recorded, and record one from now on (H6).
+        """Continue from the bound that the previous process recorded, and record one from now on.
 
         Args:
             raise_bound: is given a timestamp, records a bound at or above it and returns that bound. None: stop.
@@ -78,7 +78,7 @@ cdef class HybridClock:
         self.resume()
 
     def resume(self):
-        """Observe the previous process's bound if it is accepted (H2), which may take the timestamps of a log.
+        """Observe the previous process's bound if it is accepted, which may take the timestamps of a log.
 
         Returns the floor for a replica that is opened: that bound, or the latest timestamp if others have pushed it
         ahead of the machine's clock. A timestamp that other machines would not accept does not count.
@@ -99,13 +99,13 @@ cdef class HybridClock:
         return self._wall_us() > reference_us + LEAP_US_MAX
 
     def is_held_back(self):
-        """Whether timestamps stay behind the machine's clock (H3, H7)."""
+        """Whether timestamps stay behind the machine's clock."""
         self._believable_us()
         return self._leaped
 
     @property
     def is_unconfirmed(self):
-        """Whether the present is unknown (H9)."""
+        """Whether the present is unknown."""
         if not self.expects_references:
             return False
         believable_us = self._believable_us()
@@ -118,7 +118,7 @@ cdef class HybridClock:
         return self._believable_us()
 
     def hold_back(self, reference_us):
-        """Go by a reference for as long as the machine's clock is ahead of it (H7). Needs `elapsed_us`.
+        """Go by a reference for as long as the machine's clock is ahead of it. Needs `elapsed_us`.
 
         Only the first reference is compared with the machine's clock. If a later one is behind, it was set back.
         """
@@ -141,7 +141,7 @@ cdef class HybridClock:
             self._has_reference, self._known_error_us = True, self._wall_us() - self._followed_us
 
     def hold_at_latest(self):
-        """Go on from the latest timestamp, until a reference or another's timestamp confirms the machine's clock (H8).
+        """Go on from the latest timestamp, until a reference or another's timestamp confirms the machine's clock.
 
         Needs `elapsed_us`.
         """
@@ -167,7 +167,7 @@ cdef class HybridClock:
 
     @property
     def latest(self):
-        """The highest timestamp given or observed; 0: none yet. Safe to read at (H4)."""
+        """The highest timestamp given or observed; 0: none yet. Safe to read at."""
         return self._latest
 
     def timestamp(self):
@@ -192,7 +192,7 @@ cdef class HybridClock:
         return True
 
     def is_plausible(self, timestamp):
-        """Whether a working clock can have given another process's timestamp (H2). This clock stays as it is."""
+        """Whether a working clock can have given another process's timestamp. This clock stays as it is."""
         latest = self._latest
         if timestamp <= latest:
             return True
@@ -207,7 +207,7 @@ cdef class HybridClock:
             self._keep_below_bound(timestamp)
 
     cdef object _believable_us(self):
-        """The machine's clock, but for leaps ahead (H3)."""
+        """The machine's clock, but for leaps ahead."""
         wall_us = self._wall_us()
         if self._elapsed_us is None:
             return wall_us

@@ -1,9 +1,9 @@
 """A process-wide pool of native threads. Declared in thread_pool.pxd. It opens no file and never takes the GIL.
 
-P1  A thread exists only once a job needed it, and there are at most THREADS_MAX.
-P2  What is due goes first, then jobs in the order in which they were given, then those aside.
-P3  The mutex is held for list operations only.
-P4  In the child of a fork there is no thread and no job: they were the parent's.
+- A thread exists only once a job needed it, and there are at most THREADS_MAX.
+- What is due goes first, then jobs in the order in which they were given, then those aside.
+- The mutex is held for list operations only.
+- In the child of a fork there is no thread and no job: they were the parent's.
 """
 
 cdef enum:

@@ -9,20 +9,20 @@ SystemExit, a soft time limit) comes out there. A change of files and memory tha
             ...                     # a wait: all is consistent here, and no lock is held that a handler's calls need
         interruptible.check()       # between two parts of a long step that can be undone here
 
- U1  Handlers of Python that are called while the block runs are noted, and run once it is whole, in their order. The
-     first exception of theirs is raised where the block ends.
- U2  What a handler raises before the block begins is raised there, and the block does not begin.
- U3  Handlers stay as others see them before and after: the same object, and the same handler, flags and mask of
-     sigaction(). A handler that was installed in C also stays during the block, and is not deferred. If it calls
-     Python's, as those of polars and faulthandler do, U1 holds for that one.
- U4  Blocks may be nested; the outermost counts. In other threads they do nothing: no handler runs there.
- U5  A window (`interruptible`) lets handlers run at once, and what was noted before. It counts where it is directly
-     within the outermost block, or within the outermost of another window: a step that calls another step
-     needs that one whole, its waits too.
- U6  What a handler calls from within a window has blocks of its own.
- U7  Python drops an exception that leaves __del__. What a handler raises at the start of a `finalizer`, and a
-     KeyboardInterrupt or SystemExit within it, is raised after it instead: in the next Python code outside a block.
- U8  Under gevent blocks do nothing: greenlets would enter and leave them in any order.
+- Handlers of Python that are called while the block runs are noted, and run once it is whole, in their order. The first
+  exception of theirs is raised where the block ends.
+- What a handler raises before the block begins is raised there, and the block does not begin.
+- Handlers stay as others see them before and after: the same object, and the same handler, flags and mask of
+  sigaction(). A handler that was installed in C also stays during the block, and is not deferred. If it calls Python's,
+  as those of polars and faulthandler do, that one is deferred.
+- Blocks may be nested; the outermost counts. In other threads they do nothing: no handler runs there.
+- A window (`interruptible`) lets handlers run at once, and what was noted before. It counts where it is directly within
+  the outermost block, or within the outermost of another window: a step that calls another step needs that one whole,
+  its waits too.
+- What a handler calls from within a window has blocks of its own.
+- Python drops an exception that leaves __del__. What a handler raises at the start of a `finalizer`, and a
+  KeyboardInterrupt or SystemExit within it, is raised after it instead: in the next Python code outside a block.
+- Under gevent blocks do nothing: greenlets would enter and leave them in any order.
 
 Waits for disks and other threads belong outside, or into windows: Ctrl-C does not end what is inside.
 """
@@ -62,7 +62,7 @@ cdef unsigned long _main_thread = threading.main_thread().ident
 cdef bint _stands_in = False    # a block is open, and _note is called for the handlers of Python
 cdef int _depth = 0             # of blocks around this instruction, as far as the next window; 0: handlers run at once
 cdef list _outer = []           # for each open window, the depth around it
-cdef list _noted = []           # signals, and exceptions that finalizers put off (U7)
+cdef list _noted = []           # signals, and exceptions that finalizers put off
 cdef object _put_off = None     # such an exception, until the interpreter calls _raise_put_off()
 cdef object _wake = None        # is called when something is added to _noted
 cdef dict _handlers = {}        # for whom _note stands in, by signal
@@ -155,7 +155,7 @@ cdef bint _is_usual(const sigaction_t *action) noexcept:
 
 
 cdef int _replace(object signum, object handler) except -1:
-    """Set Python's handler and keep the disposition (U3). Returns whether that is an unusual one.
+    """Set Python's handler and keep the disposition. Returns whether that is an unusual one.
 
     signal.signal() also overwrites the disposition, and nothing else sets Python's handler. Until a handler of C is
     back, this thread blocks the signal. Only another thread can take it in that instant, and gives it to Python.
@@ -382,7 +382,7 @@ cdef class Interruptible:
                 wake()
 
 
-# -- finalizers (U7) ---------------------------------------------------------------------------------------------------
+# -- finalizers --------------------------------------------------------------------------------------------------------
 cdef int _raise_put_off(void *unused) except -1:
     """The interpreter calls this in the main thread, where it would run a handler."""
     global _put_off

@@ -3,9 +3,9 @@
 Body = [nullable: varint cells | varint bitmap bytes | bitmap as runs] then the present values in the file's encoding. A
 block is read forward or at random; what is expensive to restart (runs, prefixes) goes on from where it was.
 Invariants:
- D1  Nothing is read outside of the body, and nothing written outside of the rows asked for.
- D2  A null cell of a fixed kind is zeros; a null byte string is empty.
- D3  Every codeword is below the dictionary's count before it is followed.
+- Nothing is read outside of the body, and nothing written outside of the rows asked for.
+- A null cell of a fixed kind is zeros; a null byte string is empty.
+- Every codeword is below the dictionary's count before it is followed.
 """
 
 cdef enum:

@@ -5,11 +5,11 @@ Two queues, each from newest to oldest (a segmented LRU):
            probation's oldest leave the cache
 A scan that reads each block once fills probation only and cannot push out what is read again and again. A reader keeps
 its own reference while it decodes a block, so that one visit is one lookup.
- K1  probation.bytes + protected.bytes + needed_bytes <= capacity_bytes. Evicted blocks in use count as their users'.
- K2  protected.bytes + protected_needed_bytes <= capacity_bytes * 4 / 5.
- K3  Each block is in one queue and one hash bucket, or in neither.
- K4  needed_bytes counts each block once that cached blocks need: they keep it in memory even if it was evicted.
-     protected_needed_bytes does the same for the protected blocks.
+- probation.bytes + protected.bytes + needed_bytes <= capacity_bytes. Evicted blocks in use count as their users'.
+- protected.bytes + protected_needed_bytes <= capacity_bytes * 4 / 5.
+- Each block is in one queue and one hash bucket, or in neither.
+- needed_bytes counts each block once that cached blocks need: they keep it in memory even if it was evicted.
+  protected_needed_bytes does the same for the protected blocks.
 The mutex is held for pointer moves only: no I/O, no GIL, no freeing of large memory under it.
 """
 
@@ -60,7 +60,7 @@ cdef size_t charge_with_needs(const CachedBlock* block) noexcept nogil:
 
 
 cdef size_t add_dependent(CachedBlock* needed, int among) noexcept nogil:
-    """Return the bytes that are needed only now (K4)."""
+    """Return the bytes that are needed only now."""
     if needed == NULL:
         return 0
     needed.dependent_counts[among] += 1
@@ -68,7 +68,7 @@ cdef size_t add_dependent(CachedBlock* needed, int among) noexcept nogil:
 
 
 cdef size_t remove_dependent(CachedBlock* needed, int among) noexcept nogil:
-    """Return the bytes that are no longer needed (K4)."""
+    """Return the bytes that are no longer needed."""
     if needed == NULL:
         return 0
     needed.dependent_counts[among] -= 1
@@ -251,7 +251,7 @@ cdef class BlockCache:
                 "bytes": total, "protected_bytes": protected, "capacity_bytes": self.capacity_bytes}
 
     def check(self):
-        """K1 to K4, derived afresh."""
+        """Derive the sizes of the queues and the buckets afresh, and compare them with the capacity."""
         cdef size_t total = 0, bytes = 0, queued = 0, i
         cdef CachedBlock* block
         cdef CachedBlock* needed

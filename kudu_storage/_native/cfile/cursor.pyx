@@ -1,7 +1,6 @@
 """A cursor over one column file, which it reads only through its CFileReader. Declared in cursor.pxd.
 
- U1  A block opened for a row starts at that row's entry in the positional index and holds exactly the rows up to the
-     next.
+A block opened for a row starts at that row's entry in the positional index and holds exactly the rows up to the next.
 """
 
 cdef enum:

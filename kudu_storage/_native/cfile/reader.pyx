@@ -2,15 +2,15 @@
 
 Reads with pread from a descriptor that the block store keeps open: a file, or a window in a container. Errors carry
 the path and the offset in it.
- E1  Nothing of a block is looked at before its checksum was compared, and no length is followed or allocated for before
-     it was compared with a limit or with the bytes at hand.
- E2  Index trees are read once into flat lists (16 bytes and a key for each block), so a search touches no disk; the
-     walk visits no more bytes than the file has, so a tree that points into itself ends.
- E3  prepare_*() load under the GIL and publish when complete; afterwards all is read-only and needs no lock.
- E4  Files of format version 1, and those whose server was told so, have no checksums. One flipped bit can say that too:
-     a file passes for one of them only if neither its header nor its footer is followed or preceded by a checksum that
-     fits, and if its blocks end where its footer begins.
- E5  A reader keeps only its indexes. A dictionary is read when a block of codewords needs it, and the cache bounds it.
+- Nothing of a block is looked at before its checksum was compared, and no length is followed or allocated for before it
+  was compared with a limit or with the bytes at hand.
+- Index trees are read once into flat lists (16 bytes and a key for each block), so a search touches no disk; the walk
+  visits no more bytes than the file has, so a tree that points into itself ends.
+- prepare_*() load under the GIL and publish when complete; afterwards all is read-only and needs no lock.
+- Files of format version 1, and those whose server was told so, have no checksums. One flipped bit can say that too: a
+  file passes for one of them only if neither its header nor its footer is followed or preceded by a checksum that fits,
+  and if its blocks end where its footer begins.
+- A reader keeps only its indexes. A dictionary is read when a block of codewords needs it, and the cache bounds it.
 """
 
 cdef extern from "<fcntl.h>" nogil:

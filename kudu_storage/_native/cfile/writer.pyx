@@ -3,10 +3,10 @@
 Order in the file: header, data blocks with full index nodes between them, the rest of the positional index, of the
 value index, the dictionary, the zone map, the footer. After an error the writer refuses further use: its block is garbage
 for the store to drop.
- O1  Each block's ordinal is the number of cells before it.
- O2  Value index keys never go down; a shortened key is above the last key of the block before and not above its own
-     block's.
- O3  A compressed block is stored raw when its codec saves less than a tenth.
+- Each block's ordinal is the number of cells before it.
+- Value index keys never go down; a shortened key is above the last key of the block before and not above its own
+  block's.
+- A compressed block is stored raw when its codec saves less than a tenth.
 """
 
 cdef enum:

@@ -1,8 +1,8 @@
 """Collects a column file's zone map, and parses its part of the footer. Pure. The layout is in docs/formats/cfile.md.
 
- Z1  Each cell of a zone is NULL or NaN and has its flag set, or lies between the zone's bounds in the order of predicates.
- Z2  A byte string counts by its first ZONE_BOUND_BYTES_MAX bytes. An upper bound of that length is marked as a prefix.
- Z3  The footer has the bounds of the whole file. The zones have a block only if there are several, and if it is small.
+- Each cell of a zone is NULL or NaN and has its flag set, or lies between the zone's bounds in the order of predicates.
+- A byte string counts by its first ZONE_BOUND_BYTES_MAX bytes. An upper bound of that length is marked as a prefix.
+- The footer has the bounds of the whole file. The zones have a block only if there are several, and if it is small.
 """
 
 cdef enum:

@@ -1,12 +1,12 @@
 """Blocks as an Arrow C stream. No Arrow library is used: the structs are the ABI that its specification fixes.
 
 Invariants:
- A1  A child array holds one reference to its block, and nothing of Python: it is released on any thread, without the GIL,
-     in any order, also when the consumer moved it out of its parent.
- A2  The stream itself holds its Python state (schema, iterator, error) and takes the GIL for each call.
- A3  What goes out by reference is never changed afterwards (columns/block.B1). BOOL (packed to bits) and DECIMAL32 and
-     DECIMAL64 (widened to 128 bits, unless `narrow_decimals`) are the only copies.
- A4  After an error the stream gives the same error for ever; after its end it stays ended.
+- A child array holds one reference to its block, and nothing of Python: it is released on any thread, without the GIL, in
+  any order, also when the consumer moved it out of its parent.
+- The stream itself holds its Python state (schema, iterator, error) and takes the GIL for each call.
+- What goes out by reference is never changed afterwards. BOOL (packed to bits) and DECIMAL32 and DECIMAL64 (widened to
+  128 bits, unless `narrow_decimals`) are the only copies.
+- After an error the stream gives the same error for ever; after its end it stays ended.
 The mapping of types and the fields' metadata are described in docs/formats/rows.md.
 """
 

@@ -1,7 +1,7 @@
 """Converts numbers to cells of another numeric type. A conversion is exact, or it fails.
 
- X1  What comes out is the number that went in, or a fault says why not. Nothing is rounded, but for decimals in DOUBLE
-     (15 digits) and FLOAT (6), which read back as the same decimal.
+What comes out is the number that went in, or a fault says why not. Nothing is rounded, but for decimals in DOUBLE (15
+digits) and FLOAT (6), which read back as the same decimal.
 """
 
 cdef extern from *:
@@ -26,7 +26,7 @@ cdef enum Fault:
     FAULT_FRACTION              # 3.5 for a column of whole numbers
     FAULT_NAN
     FAULT_INDEX                 # outside of its dictionary
-    FAULT_UNREADABLE            # a cell that schema/cell_rules.V2 keeps out
+    FAULT_UNREADABLE            # a time outside the years 1 to 9999, or text that is not UTF-8
 
 cdef enum Number:
     NUMBER_SIGNED

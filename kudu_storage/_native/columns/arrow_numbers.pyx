@@ -144,7 +144,7 @@ cdef inline kudu_u128 magnitude_of(kudu_i128 number) noexcept nogil:
 
 
 cdef Fault real_from(kudu_i128 number, int32_t scale, bint single, double* out) noexcept nogil:
-    """A whole number exactly, a decimal to the digits that come back (X1)."""
+    """A whole number exactly, a decimal to the digits that come back."""
     cdef kudu_u128 magnitude
     cdef kudu_u128 most = 1
     while scale > 0 and number % 10 == 0 and number != 0:

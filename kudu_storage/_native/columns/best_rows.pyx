@@ -1,8 +1,8 @@
 """Keeps track of the first rows in a sort order while blocks go by, and drops the rows that cannot be among them.
 
- T1  The order is that of SQL's ORDER BY with NULLS LAST. NaN is above all numbers, and byte strings compare bytewise.
- T2  A row is dropped only if `limit` rows that sort before it or equal to it are returned, by this call or an earlier one.
- T3  Between two calls it holds the sort columns of at most `limit` rows, as a heap with the last in order on top.
+- The order is that of SQL's ORDER BY with NULLS LAST. NaN is above all numbers, and byte strings compare bytewise.
+- A row is dropped only if `limit` rows that sort before it or equal to it are returned, by this call or an earlier one.
+- Between two calls it holds the sort columns of at most `limit` rows, as a heap with the last in order on top.
 """
 
 cdef struct SortColumn:
@@ -54,7 +54,7 @@ cdef class BestRows:
     cdef int64_t limit
     cdef int64_t* heap              # picks, as in copy_picked()
     cdef int64_t* entered           # the picks that are rows of the added block
-    cdef ColumnBlock held           # T3; None before the first row
+    cdef ColumnBlock held           # the sort columns of the best rows so far; None before the first row
     cdef bint is_busy
 
     def __cinit__(self, schema, kept, order, int64_t limit):
@@ -155,7 +155,7 @@ cdef class BestRows:
         self.heap[at] = pick
 
     cdef inline int _compare(self, int64_t first, int64_t second) noexcept nogil:
-        """Negative if the first pick sorts before the second (T1)."""
+        """Negative if the first pick sorts before the second."""
         cdef const SortColumn* column
         cdef const ColumnBuffers* x
         cdef const ColumnBuffers* y

@@ -1,10 +1,10 @@
 """Rows held column by column; the layout and the rules of ownership are in block.pxd.
 
 Knows the column types and nothing of tablets, logs or files. Invariants:
- B1  Buffers are written only while one reference exists; a ColumnBlock's buffers never change.
- B2  offsets[0] is 0 and offsets never go down; offsets[row_count] <= data_bytes <= 2**31 - 1.
- B3  A binary column's `data` is never NULL.
- B4  A wrapped block has exactly the kinds and widths that its schema says.
+- Buffers are written only while one reference exists; a ColumnBlock's buffers never change.
+- offsets[0] is 0 and offsets never go down; offsets[row_count] <= data_bytes <= 2**31 - 1.
+- A binary column's `data` is never NULL.
+- A wrapped block has exactly the kinds and widths that its schema says.
 Retain and release are atomic and need no GIL. Python values are made here only for people and tests; everything that
 moves many rows reads the buffers.
 """
@@ -172,7 +172,7 @@ cdef object text_at(const ColumnBuffers* column, int64_t row):
 
 
 cdef object datetime_at(const ColumnBuffers* column, int64_t row):
-    """A time or a date that Python cannot represent stays a number (schema/cell_rules.V3)."""
+    """A time or a date that Python cannot represent stays a number."""
     number = integer_at(column, row)
     try:
         return _EPOCH + datetime.timedelta(microseconds=number)
@@ -301,7 +301,7 @@ cdef int put_value(ColumnBuffers* column, int64_t row, object schema, object val
 
 # -- the handle --------------------------------------------------------------------------------------------------------
 cdef int check_layout(const BlockBuffers* block, object schema) except -1:
-    """B4: later readers trust kinds, widths and buffers without looking again."""
+    """Check a block against its schema: later readers trust kinds, widths and buffers without looking again."""
     cdef int32_t i
     cdef const ColumnBuffers* column
     if block.column_count != len(schema) or not 0 <= block.row_count <= block.row_capacity:

@@ -1,6 +1,6 @@
 """Evaluates predicates on a column block and copies the matching rows into a smaller block. Does no I/O.
 
- F1  Each test looks at the rows that the tests before it left.
+Each test looks at the rows that the tests before it left.
 """
 
 

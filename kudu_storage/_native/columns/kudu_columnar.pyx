@@ -6,11 +6,11 @@ Source: common/columnar_serialization.cc, tserver/tablet_service.cc. Per column,
     varlen      the bytes of all cells, one behind the other; columns of bytes alone have it
     bitmap      (n + 7) / 8 bytes, bit i: row i is *not* NULL; columns that may be NULL alone have it
 
- L1  The place of a NULL is zeros, its bytes are none, the bitmap's spare bits are zeros. Old memory never leaves.
- L2  A response holds at least one row, and else no more than the bytes asked for; it ends between two rows.
- L3  Decoding trusts nothing; a block is never larger than what came.
- L4  A sidecar that shares memory with a block keeps the block alive. It shares only with a block that is mostly sent, so a
-     response holds little more memory than its size.
+- The place of a NULL is zeros, its bytes are none, the bitmap's spare bits are zeros. Old memory never leaves.
+- A response holds at least one row, and else no more than the bytes asked for; it ends between two rows.
+- Decoding trusts nothing; a block is never larger than what came.
+- A sidecar that shares memory with a block keeps the block alive. It shares only with a block that is mostly sent, so a
+  response holds little more memory than its size.
 """
 
 cdef enum:
@@ -298,7 +298,7 @@ cdef class ColumnarEncoder:
         return size
 
     cdef int64_t _fitting(self, const BlockBuffers* block, int64_t first, int64_t left, size_t bytes_max) noexcept nogil:
-        """L2. Sizes grow with the rows, so halving finds the most that fit."""
+        """Return how many rows fit into the response. Sizes grow with the rows, so halving finds it."""
         cdef int64_t low = 0, high = left, middle
         if self.used + self._wire_bytes(block, first, left) <= bytes_max:
             return left
@@ -311,7 +311,7 @@ cdef class ColumnarEncoder:
         return 1 if low == 0 and self.count == 0 and left else low
 
     cdef bint _may_share(self, ColumnBlock block) except -1:
-        """Whether the block is mostly sent, so that a response may keep it alive (L4)."""
+        """Whether the block is mostly sent, so that a response may keep it alive."""
         cdef const BlockBuffers* buffers = block.buffers
         return self.shares and 2 * buffers.row_count >= buffers.row_capacity \
             and 2 * self._wire_bytes(buffers, 0, buffers.row_count) >= <size_t> block.cell_bytes

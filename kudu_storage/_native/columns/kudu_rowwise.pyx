@@ -7,10 +7,10 @@ Source: common/wire_protocol.cc (SerializeRowBlock, RewriteRowBlockPointers), ts
     bitmap      (columns + 7) / 8 bytes, bit i: column i is NULL; there only when some column may be
     indirect    bytes of all cells; here, as there, those of `group_rows` rows column after column
 
- L1  What is not a cell's value is zeros: a NULL's place, padding, the bitmap's spare bits. Old memory never leaves.
- L2  A response holds at least one row, and else no more than the bytes asked for; it ends between two rows.
- L3  Decoding trusts nothing: all sizes and places are checked, and cells may not share bytes, so a block is never
-     larger than what came.
+- What is not a cell's value is zeros: a NULL's place, padding, the bitmap's spare bits. Old memory never leaves.
+- A response holds at least one row, and else no more than the bytes asked for; it ends between two rows.
+- Decoding trusts nothing: all sizes and places are checked, and cells may not share bytes, so a block is never larger
+  than what came.
 """
 
 cdef enum:
@@ -145,7 +145,7 @@ cdef class RowwiseEncoder:
         return size
 
     cdef int64_t _fitting(self, const BlockBuffers* block, int64_t first, int64_t left, size_t bytes_max) noexcept nogil:
-        """L2. Sizes grow with the rows, so halving finds the most that fit."""
+        """Return how many rows fit into the response. Sizes grow with the rows, so halving finds it."""
         cdef int64_t low = 0, high = left, middle
         cdef size_t used = self.rows.size + self.indirect.size
         if used + self._wire_bytes(block, first, left) <= bytes_max:
@@ -248,7 +248,7 @@ cdef class _Decoding:
     cdef const uint8_t* rows
     cdef const uint8_t* indirect
     cdef size_t indirect_bytes
-    cdef size_t indirect_left       # L3: what cells may still take
+    cdef size_t indirect_left       # the bytes that cells may still take, since they may not share any
     cdef int64_t row
     cdef int32_t column
 

@@ -1,10 +1,10 @@
 """Merges streams of column blocks that are sorted by primary key. Pure: it knows neither files nor snapshots.
 
- G1  The keys of a block rise; one that does not is an error, never a row out of place.
- G2  A key comes out once. Two sources with the same key contradict each other, but in a diff scan, where at most one of
-     them may be live at the end: a dead one gives way.
- G3  A block that lies below all other sources, and needs no column cut off, is handed on as it is, unless it is one of a
-     diff scan's many small ones.
+- The keys of a block rise; one that does not is an error, never a row out of place.
+- A key comes out once. Two sources with the same key contradict each other, but in a diff scan, where at most one of
+  them may be live at the end: a dead one gives way.
+- A block that lies below all other sources, and needs no column cut off, is handed on as it is, unless it is one of a
+  diff scan's many small ones.
 
 A tree of losers finds each next row in log2(sources) comparisons of the keys' first eight bytes. A source that keeps
 winning gives a whole run of rows. The rows are noted as picks, and then copied column by column.
@@ -186,7 +186,7 @@ cdef inline int _compare_at(BlockMerge self, const MergeSource* one, int64_t row
 
 
 cdef int64_t _first_out_of_order(BlockMerge self, const MergeSource* source) noexcept nogil:
-    """The first row of a block whose key is not above that of the row before it (G1), or 0."""
+    """The first row of a block whose key is not above that of the row before it, or 0."""
     cdef int64_t row
     for row in range(1, source.row_count):
         if _compare_at(self, source, row - 1, source, row) >= 0:

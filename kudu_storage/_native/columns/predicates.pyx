@@ -1,7 +1,7 @@
 """Evaluates a scan's predicates on the bytes of cells. Declared in predicates.pxd. Pure.
 
- T1  Cells of tests have the width of their column; checked when the tests are made.
- T2  A test of a whole column and one of a single cell agree. Whole columns go without branches where cells have a width.
+- Cells of tests have the width of their column; checked when the tests are made.
+- A test of a whole column and one of a single cell agree. Whole columns go without branches where cells have a width.
 """
 
 cdef enum:

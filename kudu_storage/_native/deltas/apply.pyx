@@ -1,8 +1,9 @@
 """Applies UNDO and REDO deltas to batches of base data. Declared in apply.pxd.
 
-Knows deltas, snapshots and columns; nothing of files. Invariants: docs/internals/tablet.V1 to docs/internals/tablet.V6. Besides:
- L1  updates[c] holds at most one entry a row, rows ascending, rows of the batch only.
- L2  A batch of deltas that does not fit the layout raises and leaves the applier without a batch.
+Knows deltas, snapshots and columns; nothing of files. It follows the rules for reading a row at a snapshot in
+docs/internals/tablet.md. Besides:
+- updates[c] holds at most one entry a row, rows ascending, rows of the batch only.
+- A batch of deltas that does not fit the layout raises and leaves the applier without a batch.
 """
 
 cdef enum:

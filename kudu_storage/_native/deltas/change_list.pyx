@@ -1,7 +1,7 @@
 """Encodes and parses deltas and their change lists (Kudu's RowChangeList). The format is in change_list.pxd.
 
-D1  A DeltaRun's deltas were parsed to their last byte: code that applies them need not look for cut-off cells again.
-D2  A DeltaRun is in the order of its kind, UNDO or REDO, and names only rows that its rowset has.
+- A DeltaRun's deltas were parsed to their last byte: code that applies them need not look for cut-off cells again.
+- A DeltaRun is in the order of its kind, UNDO or REDO, and names only rows that its rowset has.
 """
 
 cdef enum:

@@ -1,10 +1,10 @@
 """The DeltaMemStore, which holds a flushed rowset's recent changes. The invariants are in memstore.pxd.
 
 Invariants:
- T1  A chain is ordered by timestamp; among equal ones the later arrival is newer.
- T2  What a reader once saw it sees for ever; changes that arrive later have timestamps that its snapshot lacks.
- T3  lowest_log_index never goes up.
- T4  Behind its heads, a page has a bit for each row. It is set once the row has a change, so that scans pass the others.
+- A chain is ordered by timestamp; among equal ones the later arrival is newer.
+- What a reader once saw it sees for ever; changes that arrive later have timestamps that its snapshot lacks.
+- lowest_log_index never goes up.
+- Behind its heads, a page has a bit for each row. It is set once the row has a change, so that scans pass the others.
 """
 
 _ROW_COUNT_MAX = 2**32 - 1              # ordinals are 32-bit
@@ -14,7 +14,7 @@ cdef extern from * nogil:
 
 cdef enum:
     WORD_BITS = 32
-    PAGE_WORDS = PAGE_ROWS + PAGE_ROWS // WORD_BITS     # A bit for each row says whether it has a change (T4).
+    PAGE_WORDS = PAGE_ROWS + PAGE_ROWS // WORD_BITS     # A bit for each row says whether it has a change.
     SHORT_CHAIN = 64                    # a read takes so many changes of a row without looking at them
     COLUMN_IDS_NOTED = 1024             # a change of a column with a higher id is always taken
 
@@ -34,7 +34,7 @@ cdef inline uint32_t* _page_of(DeltaMemStore store, uint64_t row) noexcept nogil
 
 
 cdef inline uint32_t* _bits_of(uint32_t* page, uint64_t row) noexcept nogil:
-    """The word that has the row's bit (T4)."""
+    """The word that has the row's bit."""
     return page + PAGE_ROWS + (row & (PAGE_ROWS - 1)) // WORD_BITS
 
 

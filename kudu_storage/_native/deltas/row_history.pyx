@@ -1,8 +1,8 @@
 """Turns a row's REDO deltas into base cells and UNDO deltas. Declared in row_history.pxd.
 
-H1  Cells of the row and UNDOs written so far always lead back, newest UNDO first, to each state since begin().
-H2  A row that is dead keeps the cells it died with.
-H3  UNDOs are made oldest first and written newest first. With scratch space, at most a chunk of them is in memory.
+- Cells of the row and UNDOs written so far always lead back, newest UNDO first, to each state since begin().
+- A row that is dead keeps the cells it died with.
+- UNDOs are made oldest first and written newest first. With scratch space, at most a chunk of them is in memory.
 """
 
 cdef enum:

@@ -1,8 +1,8 @@
 """Iterators over delta files and DeltaMemStores, and their merge. Declared in scan.pxd.
 
-X1  A scan's deltas are in the order of its kind, over pieces too, and name only rows that the rowset has.
-X2  The bytes of a delta that was peeked at stay until release(): a row's deltas may lie in several pieces.
-X3  Pieces are read without the GIL: the compacting thread takes it once a batch, and writers hardly wait for it.
+- A scan's deltas are in the order of its kind, over pieces too, and name only rows that the rowset has.
+- The bytes of a delta that was peeked at stay until release(): a row's deltas may lie in several pieces.
+- Pieces are read without the GIL: the compacting thread takes it once a batch, and writers hardly wait for it.
 May not touch: files, but through a column reader. One thread for each object.
 """
 

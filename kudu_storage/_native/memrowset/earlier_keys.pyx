@@ -1,4 +1,6 @@
-"""Steps backwards through the keys of a MemRowSet, whose leaves are linked only forwards. It follows memrowset.M5."""
+"""Steps backwards through the keys of a MemRowSet, whose leaves are linked only forwards.
+
+Like a scan, it may run beside the writer."""
 
 cdef struct Key:
     const uint8_t* data         # NULL: above all keys

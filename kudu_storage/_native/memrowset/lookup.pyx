@@ -1,8 +1,7 @@
 """Point lookups in a MemRowSet. Declared in lookup.pxd.
 
- L1  Beside the writer, as a scan (memrowset.M5): the tree is only read through a cursor, rows and versions never
-     change.
- L2  Newest version first; for each cell the first that is applied and sets it wins (_resolve in memrowset.pyx says the same).
+- Like a scan, it may run beside the writer: it reads the tree only through a cursor, and rows and versions never change.
+- Newest version first; for each cell the first that is applied and sets it wins (_resolve in memrowset.pyx says the same).
 """
 
 

@@ -1,13 +1,13 @@
 """Rows of a tablet in memory: an ordered tree over encoded keys, each row with the chain of its versions.
 
-M1  Keys are unique and iteration yields them in memcmp order.
-M2  A row is never removed: a deleted row keeps its place and ends in a DELETE version.
-M3  Versions of a row are linked newest first; a version is visible in a snapshot T when its timestamp is below T.
-M4  Once frozen nothing changes, and any number of scans may run.
-M5  Once shared, any number of scans may run beside the one writer. They see all rows and versions of their snapshots,
-    provided that no operation of those starts writing after the scan began, as Mvcc's snapshots see to. The tree changes
-    under `mutex`; a scan takes it only to copy a leaf's references. Rows and versions are published whole and never
-    change but for a row's link to its newest version.
+- Keys are unique and iteration yields them in memcmp order.
+- A row is never removed: a deleted row keeps its place and ends in a DELETE version.
+- Versions of a row are linked newest first; a version is visible in a snapshot T when its timestamp is below T.
+- Once frozen nothing changes, and any number of scans may run.
+- Once shared, any number of scans may run beside the one writer. They see all rows and versions of their snapshots,
+  provided that no operation of those starts writing after the scan began, as Mvcc's snapshots see to. The tree changes
+  under `mutex`; a scan takes it only to copy a leaf's references. Rows and versions are published whole and never change
+  but for a row's link to its newest version.
 One writer at a time. Without share(), no reader before freeze().
 
 Objects in the arena, all little-endian, 8-byte aligned:

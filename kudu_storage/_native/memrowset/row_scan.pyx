@@ -1,6 +1,6 @@
 """Scans of rows in memory: each row as a snapshot sees it, put into blocks of columns.
 
-A scan may run beside the writer (memrowset.M5), so it reads the tree only through a RowCursor.
+A scan may run beside the writer, so it reads the tree only through a RowCursor.
 May not touch: files, the tree's nodes.
 """
 
@@ -399,7 +399,7 @@ cdef bint _resolve_any(RowScan scan, const ScanSource* source) noexcept nogil:
 
 
 cdef bint _resolve_diff(RowScan scan, const ScanSource* source, RowHeader* row) noexcept nogil:
-    """As _resolve, for docs/internals/tablet.V6; `dead` says whether the row is at the snapshot. A dead row has its last cells."""
+    """As _resolve, for a diff scan; `dead` says whether the row is at the snapshot. A dead row has its last cells."""
     cdef uint32_t ref = load_acquire(&row.newest)
     cdef const VersionHeader* version
     cdef const SnapshotInfo* since = &scan.since.info

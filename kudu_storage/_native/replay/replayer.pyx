@@ -4,17 +4,17 @@ It is fed chunks of verified batches in log order and stops, with an event, when
 can make: the mapping of a client's schema not seen before, the next tablet schema, an operation to be read again. Python
 therefore runs per chunk and per schema, and never per row. Rows are LoggedWrites' to apply.
 
-P1  Operations wait in a PendingWindow. Those before its `ready_end` have their COMMIT and are applied together, when a chunk
-    was taken in or one of its entries cannot be trusted; entries are checked as if they were applied by then.
-P2  A COMMIT can be written before that of an operation before it, which a crash then loses. A row that such an operation
-    without COMMIT names stays as it was before it: what later operations made of it is not known here.
-P3  After a problem nothing more is applied; entries are still counted. Rows of the operation in hand, if some were
-    applied, are hidden by `cut_timestamp`.
-P4  The rows on disk that operations change are found before the first of those that are ready is applied (keys_ahead).
-P5  The operations of multi-row transactions are handed to Python (transactions.py), which gives the writes back when their
-    transaction commits. Those whose rows are all flushed are passed over here.
-P6  A log can be read from several copies that overlap. Each supplies the operations after the last one of the copy before,
-    and the COMMITs that are still missing.
+- Operations wait in a PendingWindow. Those before its `ready_end` have their COMMIT and are applied together, when a chunk
+  was taken in or one of its entries cannot be trusted; entries are checked as if they were applied by then.
+- A COMMIT can be written before that of an operation before it, which a crash then loses. A row that such an operation
+  without COMMIT names stays as it was before it: what later operations made of it is not known here.
+- After a problem nothing more is applied; entries are still counted. Rows of the operation in hand, if some were
+  applied, are hidden by `cut_timestamp`.
+- The rows on disk that operations change are found before the first of those that are ready is applied (keys_ahead).
+- The operations of multi-row transactions are handed to Python (transactions.py), which gives the writes back when their
+  transaction commits. Those whose rows are all flushed are passed over here.
+- A log can be read from several copies that overlap. Each supplies the operations after the last one of the copy before,
+  and the COMMITs that are still missing.
 May not touch: files, sockets. One thread at a time.
 """
 
@@ -102,7 +102,7 @@ cdef class Replayer:
     cdef bint finishing
     cdef bint include_pending
     cdef uint64_t until
-    # the copy in hand (P6)
+    # the copy in hand
     cdef int64_t known_term             # of the last operation of the copy before; index 0: there is none
     cdef int64_t known_index
     cdef bint is_repeating              # that operation is still to come
@@ -117,7 +117,7 @@ cdef class Replayer:
     cdef int64_t applied_term
     cdef uint64_t applied_time
     cdef readonly uint64_t ordered_timestamp    # the highest one applied that no later operation can be below
-    cdef public bint has_lost_commits   # applier.A7 holds for the operations without a COMMIT
+    cdef public bint has_lost_commits   # operations without a COMMIT may be flushed (replay/lost_tail.py)
     cdef Problem trouble                # the first; code 0: none
     cdef readonly object cut_timestamp  # None, or: nothing at or above it may be shown
     cdef bytes event_raw
@@ -157,7 +157,7 @@ cdef class Replayer:
 
     def begin_copy(self, after, bint repeats, last_index):
         """The next chunks are of a copy that counts from after the OpId `after`, and up to `last_index`. Each may be None.
-        `repeats`: the copy has that operation too (P6)."""
+        `repeats`: the copy has that operation too."""
         self.last_index = INT64_MAX if last_index is None else last_index
         if after is not None:
             self.known_term, self.known_index = after
@@ -194,8 +194,8 @@ cdef class Replayer:
         return self.resume()
 
     def use_stores(self, MemRowSet rows not None, RowStores stores not None, RowStores spilled not None):
-        """Between chunks: continue with these stores, after some were written to disk (applier.A9). `stores` are of the same
-        rowsets as before."""
+        """Between chunks: continue with these stores, after some were written to disk. `stores` are of the same rowsets as
+        before."""
         if self.chunk is not None or self.window.first_pending < self.window.ready_end:
             raise InternalError("use_stores() was called while operations were ready to be applied")
         self.applier.ahead.clear()
@@ -223,7 +223,7 @@ cdef class Replayer:
         self._front_done()
 
     def apply_committed(self, bytes request not None, bytes results, int64_t index, uint64_t timestamp):
-        """Apply a write of the transaction that the operation in hand commits, at its commit timestamp (P5). `results` is the
+        """Apply a write of the transaction that the operation in hand commits, at its commit timestamp. `results` is the
         TxResultPB of its COMMIT, or None. Returns DONE, PROBLEM, or CLIENT_SCHEMA, after which it is called again."""
         cdef WriteOperation write
         cdef Slice whole = _slice_of(request)
@@ -498,7 +498,7 @@ cdef int _take_entry(Replayer self, const LogEntry* entry) noexcept nogil:
 
 
 cdef bint _is_repeated(Replayer self, const LogEntry* entry) noexcept nogil:
-    """Whether an earlier copy has supplied this entry (P6)."""
+    """Whether an earlier copy has supplied this entry."""
     if entry.type != ENTRY_REPLICATE:
         return entry.index <= self.known_index and not (self.window.ready_end <= entry.index < self.window.next_index
                                                         and not slot_of(self.window, entry.index).committed)
@@ -661,7 +661,7 @@ cdef inline int _apply_write(Replayer self, PendingOp* op, int64_t index) except
     if op.committed or self.include_pending:
         status = self.writes.apply(op.request, &write)
     else:
-        # Later operations must leave the rows of this uncommitted one alone (P2).
+        # Later operations must leave the rows of this uncommitted one alone.
         status = self.writes.note_keys(op.request, &write, self.applier.spared)
     return _event_of(self, status, op, index)
 

@@ -2,10 +2,10 @@
 
 Source: Kudu's tablet/tablet_bootstrap.cc (what bootstrap does with a REPLICATE and a COMMIT).
 
-D1  Operations are applied in index order, each at most once.
-D2  A REPLICATE at an index that is pending voids every pending operation at or above that index.
-D3  After log GC, a log can begin in the middle of operations that were replaced. It then begins anew at the lower
-    index of their replacement, unless that index or a later one has had a COMMIT.
+- Operations are applied in index order, each at most once.
+- A REPLICATE at an index that is pending voids every pending operation at or above that index.
+- After log GC, a log can begin in the middle of operations that were replaced. It then begins anew at the lower index
+  of their replacement, unless that index or a later one has had a COMMIT.
 """
 
 cdef enum ReplicateVerdict:
@@ -24,7 +24,7 @@ cdef enum CommitVerdict:
 
 
 cdef inline bint begins_anew(int64_t index, int64_t first_index, int64_t highest_committed) noexcept nogil:
-    """Whether a REPLICATE replaces the log's first one (D3). `highest_committed` includes orphaned COMMITs."""
+    """Whether a REPLICATE replaces the log's first one. `highest_committed` includes orphaned COMMITs."""
     return highest_committed < index < first_index
 
 

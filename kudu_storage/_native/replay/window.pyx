@@ -1,10 +1,10 @@
 """The pending operations of a replay, by index. Each waits for its own COMMIT or for that of an earlier one.
 
-P1  They are those of the indexes first_pending .. next_index, one slot each, in a ring. Those before `ready_end` have their
-    COMMIT, and nothing before them waits: they can be applied.
-P2  A slot's bytes point into the chunk in hand, or were copied out at the chunk's end, or were left in the segment when
-    copies would exceed `bytes_max` (then they are read again when needed). An ALTER is always copied, because a pending
-    one explains a superblock that is ahead of the log.
+- They are those of the indexes first_pending .. next_index, one slot each, in a ring. Those before `ready_end` have their
+  COMMIT, and nothing before them waits: they can be applied.
+- A slot's bytes point into the chunk in hand, or were copied out at the chunk's end, or were left in the segment when
+  copies would exceed `bytes_max` (then they are read again when needed). An ALTER is always copied, because a pending
+  one explains a superblock that is ahead of the log.
 What fits where is decided by rules.pyx. May not touch: files, rows. One thread at a time.
 """
 
@@ -168,7 +168,7 @@ cdef class PendingWindow:
         return 0
 
     cdef int detach(self) noexcept nogil:
-        """At the chunk's end: nothing may point into it any more (P2). 0, or -1: out of memory."""
+        """At the chunk's end: nothing may point into it any more. 0, or -1: out of memory."""
         cdef int64_t index
         cdef PendingOp* op
         for index in range(self.first_pending, self.next_index):

@@ -1,7 +1,7 @@
 """Major delta compaction: REDOs of some columns become base cells and UNDOs; the rest of the REDOs stays REDO.
 
-Y1  Rows keep their numbers; a dead row keeps its place and its DELETE.
-Y2  For each snapshot from the history mark on, a row's cells and liveness are what they were before.
+- Rows keep their numbers; a dead row keeps its place and its DELETE.
+- For each snapshot from the history mark on, a row's cells and liveness are what they were before.
 A row with a REINSERT (old servers wrote such in REDO files) is left as it is: an UNDO at the time it died would need
 cells that are folded already when the row is merged later. May not touch: files, but through column readers. One thread.
 """

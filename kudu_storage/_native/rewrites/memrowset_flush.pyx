@@ -1,9 +1,9 @@
 """Flushing a MemRowSet: produces the base cells, keys, UNDOs and REDOs of its rows at a snapshot, in batches.
 
-F1  Every row was inserted by an operation that is applied in the snapshot: the flush waited for them.
-F2  Rows are numbered in key order without gaps; a row that is left out takes no number. FlushScan and MissedChanges
-    leave out the same ones: rows inserted and deleted by one operation, and rows that died before the history mark.
-F3  What changes after the snapshot is not looked at by FlushScan; MissedChanges hands it over.
+- Every row was inserted by an operation that is applied in the snapshot: the flush waited for them.
+- Rows are numbered in key order without gaps; a row that is left out takes no number. FlushScan and MissedChanges leave
+  out the same ones: rows inserted and deleted by one operation, and rows that died before the history mark.
+- What changes after the snapshot is not looked at by FlushScan; MissedChanges hands it over.
 May not touch: files. One thread for each object.
 """
 
@@ -14,7 +14,7 @@ cdef enum Outcome:
     ROW_KEPT = 1
     ROW_LEFT_OUT = 0
     ROW_NO_MEMORY = -1
-    ROW_NOT_APPLIED = -2            # F1 does not hold
+    ROW_NOT_APPLIED = -2  # the row's insert is not applied in the snapshot, although the flush has waited for it
     ROW_BAD_HISTORY = -3            # an update of a dead row, or the like: a bug
     ROW_MISSED_REINSERT = -4        # a row was reinserted after inserts should have gone to the next MemRowSet
 

@@ -3,10 +3,10 @@
 Rows of one key are chained newest first: the one that is live, else the one that died last. An older one's cells become
 a REINSERT undo at the time it died, and its UNDOs follow.
 
-Z1  Every delta in the inputs' files, and every UNDO, is applied in the snapshot: the merge waited for them. Changes in
-    memory that it lacks are left to MissedDeltas.
-Z2  At most one row of a key is live. Rows come out in key order, numbered without gaps; `places` says which became what.
-Z3  Dropped is: an UNDO before the history mark, and a row that died before it. All else stays.
+- Every delta in the inputs' files, and every UNDO, is applied in the snapshot: the merge waited for them. Changes in
+  memory that it lacks are left to MissedDeltas.
+- At most one row of a key is live. Rows come out in key order, numbered without gaps; `places` says which became what.
+- Dropped is: an UNDO before the history mark, and a row that died before it. All else stays.
 May not touch: files, but through column readers. One thread for each object.
 """
 

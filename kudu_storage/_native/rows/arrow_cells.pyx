@@ -1,8 +1,8 @@
 """Converts the cells of Arrow arrays to the cells of row operations, without the GIL.
 
- C1  A row is put whole or not at all.
- C2  Offsets and views are trusted to lie within their buffers, as the C data interface promises; it carries no sizes.
-     An index into a dictionary is compared with the dictionary's length.
+- A row is put whole or not at all.
+- Offsets and views are trusted to lie within their buffers, as the C data interface promises; it carries no sizes. An
+  index into a dictionary is compared with the dictionary's length.
 """
 
 cdef enum Source:

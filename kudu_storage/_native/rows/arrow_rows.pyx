@@ -1,14 +1,14 @@
 """Arrow streams as row operations: no Python per row. The producer's buffers are read in place and never changed.
 
- A1  An array is released before the next one is asked for, and the stream when this object goes.
- A2  A value that does not fit is an error of its row; nothing of that row is in the batch.
- A3  A column of a type that does not fit is refused at the first array in which it has a value. Libraries have to guess
-     the type of a column without values: pandas takes an empty column of a CSV file for doubles.
- A4  Inserts leave the auto-incrementing column to the servers, also when the stream has it.
- A5  Cells that schema/cell_rules.V2 refuses pass as the keys of updates and deletes, and in a column that a scan has
-     marked, so that copies and restores are exact. Another library may keep the mark on new values, so its streams
-     and all files warn.
- A6  Times without a zone are refused as in schema/cell_rules.V4. The streams of SQL, files and backups have them in UTC.
+- An array is released before the next one is asked for, and the stream when this object goes.
+- A value that does not fit is an error of its row; nothing of that row is in the batch.
+- A column of a type that does not fit is refused at the first array in which it has a value. Libraries have to guess
+  the type of a column without values: pandas takes an empty column of a CSV file for doubles.
+- Inserts leave the auto-incrementing column to the servers, also when the stream has it.
+- Cells that no write may store (schema/cell_rules.py) pass as the keys of updates and deletes, and in a column that a
+  scan has marked, so that copies and restores are exact. Another library may keep the mark on new values, so its
+  streams and all files warn.
+- Times without a zone are refused as in schema/cell_rules.py. The streams of SQL, files and backups have them in UTC.
 What fits what: arrow_plans. How cells are read: arrow_cells.
 """
 
@@ -46,7 +46,7 @@ cdef class ArrowRows:
     cdef int32_t column_count
     cdef list described
     cdef dict fields                # by position of the tablet's column
-    cdef list misfits               # positions of the columns whose Arrow type does not fit (A3)
+    cdef list misfits               # positions of the columns whose Arrow type does not fit
     cdef int64_t rows_before        # of the arrays before it
     cdef bint ended
     cdef object source              # its `error`, where it has one, is what ended the stream
@@ -208,7 +208,7 @@ cdef class ArrowRows:
         return True
 
     cdef bint _admits_unreadable(self, int32_t i) except -1:
-        """Decides A5 for a column, at its first such cell."""
+        """Decide whether a column's cells pass although no write may store them, at the first such cell."""
         column = self.described[i]
         if column.is_key and not RowOp(self.at.op).is_insert:
             return True

@@ -1,6 +1,6 @@
 """MVCC snapshots, which decide the operations that a reader sees. Declared in mvcc.pxd.
 
-S1  A snapshot never changes.
+A snapshot never changes.
 """
 
 TIMESTAMP_END = 0xFFFFFFFFFFFFFFFF

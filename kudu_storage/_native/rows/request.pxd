@@ -1,7 +1,7 @@
 """Row operations being encoded as Kudu's clients encode them: RowOperationsPB's two byte strings (decoded_row.pxd).
 
-E1  `rows` holds whole operations only, `count` of them; a refused one leaves nothing behind.
-E2  Once an operation of the log was made of it, no caller adds to it: the applier decodes the same bytes.
+- `rows` holds whole operations only, `count` of them; a refused one leaves nothing behind.
+- Once an operation of the log was made of it, no caller adds to it: the applier decodes the same bytes.
 Filled by one thread at a time.
 """
 

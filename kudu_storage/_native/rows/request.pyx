@@ -52,7 +52,7 @@ cdef frozenset _INSERTS = frozenset([int(op) for op in RowOp if op.is_insert])
 
 
 cdef inline bint _may_be_unreadable(object value) except -1:
-    """Whether schema/cell_rules.V2 can concern a value that already has its column's Python type."""
+    """Whether a value of its column's Python type can still be one that no write may store."""
     cdef Py_UCS4 character
     if type(value) is not str:
         return type(value) is _DATETIME and not 1 < value.year < 9999

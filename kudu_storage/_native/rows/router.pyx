@@ -3,8 +3,8 @@
 What schema/partition.py says slowly. A batch is split in two passes without the GIL: the first finds each operation's
 tablet and size, the second copies it there once, into memory of the right size.
 
- T1  An operation goes to exactly one tablet, or to none (NOWHERE): no range covers it, or its tablet is not known.
- T2  Operations keep their order within a tablet.
+- An operation goes to exactly one tablet, or to none (NOWHERE): no range covers it, or its tablet is not known.
+- Operations keep their order within a tablet.
 One thread at a time for a batch; a router itself never changes.
 """
 

@@ -1,11 +1,11 @@
 """Decides from zone maps, deltas and the key index which zones of a rowset a scan must read.
 
- C1  A column excludes a zone if none of its base cells there can pass the column's tests.
- C2  It takes that back if a delta which the snapshot applies sets the column to a passing value in that zone. A cell at
-     the snapshot is its base cell or comes from such a delta, so no row of a zone that stays excluded can match.
- C3  The zones here need not be those of a file. One is excluded only if all its rows are.
- C4  The key index excludes the blocks of keys that lie between one of its entries and the next key that may match. It
-     does so only for several zones at once, because two blocks must be read to learn their rows.
+- A column excludes a zone if none of its base cells there can pass the column's tests.
+- It takes that back if a delta which the snapshot applies sets the column to a passing value in that zone. A cell at
+  the snapshot is its base cell or comes from such a delta, so no row of a zone that stays excluded can match.
+- The zones here need not be those of a file. One is excluded only if all its rows are.
+- The key index excludes the blocks of keys that lie between one of its entries and the next key that may match. It does
+  so only for several zones at once, because two blocks must be read to learn their rows.
 """
 
 cdef enum:
@@ -24,7 +24,7 @@ cdef inline uint64_t* _vetoes_of(CandidateRows self, uint64_t row) noexcept nogi
 
 
 cdef void _exclude(CandidateRows self, uint64_t bit, uint64_t first, uint64_t end) noexcept nogil:
-    """Exclude rows [first, end) (C3). Rows that it does not know about count as excluded."""
+    """Exclude rows [first, end). Rows that it does not know about count as excluded."""
     cdef uint64_t zone
     cdef uint64_t first_zone = self.first_zone if first <= self.first else (first + self.zone_rows - 1) // self.zone_rows
     cdef uint64_t end_zone = self.end_zone if end >= self.end else end // self.zone_rows
@@ -50,7 +50,7 @@ cdef inline bint _may_match(CandidateRows self, int32_t column, const Zone* zone
 
 
 cdef bint _exclude_zones(CandidateRows self, int32_t column, uint64_t zone_rows, Cursor entries) noexcept nogil:
-    """C1, for the entries of a map's block. Returns False if they are malformed."""
+    """Exclude the zones of a map's block in which no base cell can pass. Returns False if it is malformed."""
     cdef uint32_t width = self.layout.info.columns[column].width
     cdef uint64_t row = 0, excluded_from
     cdef Zone zone
@@ -119,7 +119,7 @@ cdef int64_t _leaves_below(ColumnCursor keys, uint64_t row) except -1 nogil:
 
 
 cdef int _exclude_keys(CandidateRows self, ColumnCursor keys, KeyIntervals intervals, ByteBuffer* target) except -1 nogil:
-    """Exclude the blocks of keys that the key index shows cannot match (C4)."""
+    """Exclude the blocks of keys that the key index shows cannot match."""
     cdef int64_t leaf = max(0, _leaves_below(keys, self.first + 1) - 1), end = _leaves_below(keys, self.end), wanted
     cdef uint64_t leaf_rows = self.row_count // keys.reader.values.count + 1, first_row
     cdef const uint8_t* key
@@ -139,7 +139,7 @@ cdef int _exclude_keys(CandidateRows self, ColumnCursor keys, KeyIntervals inter
 
 # -- deltas ------------------------------------------------------------------------------------------------------------
 cdef void _add_change(CandidateRows self, uint64_t* vetoes, const uint8_t* data, size_t size) noexcept nogil:
-    """C2. A cell that does not fit its column counts as passing, so that the scan meets it and raises."""
+    """Keep the zone if a change may pass. A cell that does not fit its column passes, so that the scan meets it and raises."""
     cdef Cursor change = cursor_of(data, size)
     cdef ChangeCell cell
     cdef uint8_t type

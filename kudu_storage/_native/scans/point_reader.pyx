@@ -1,10 +1,10 @@
 """Rows of a tablet by key, at a snapshot: from the MemRowSets, newest first, then from flushed rowsets that may have the key.
 
- G1  A key is live in one store at most at any snapshot (docs/internals/tablet.V7): the first live row is the row.
- G2  The GIL is held but where a file is read, and for a moment now and then in get_many(): to let go of it and wait for one's
-     turn again takes longer than a lookup in memory. So threads read beside each other without a lock, and may share all
-     objects here.
- G3  The only Python objects made for a row are its key and what is returned.
+- A key is live in one store at most at any snapshot: the first live row is the row.
+- The GIL is held but where a file is read, and for a moment now and then in get_many(): to let go of it and wait for one's
+  turn again takes longer than a lookup in memory. So threads read beside each other without a lock, and may share all objects
+  here.
+- The only Python objects made for a row are its key and what is returned.
 """
 
 cdef extern from "Python.h":

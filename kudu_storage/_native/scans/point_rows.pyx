@@ -1,11 +1,11 @@
 """Reads single rows of one flushed rowset by their keys.
 
- P1  What is found is what a scan of the row would show (RowSetReader): the same files under the same checks, and
-     docs/internals/tablet.V1 to docs/internals/tablet.V5.
- P2  No thread waits for the disk with the GIL: where a block is not in memory, it is let go of.
- P3  What a call uses is its own: a finder is taken from `idle` and put back, so that two threads never share one.
- P4  A caller that may not wait gets blocks from the block cache. If its thread has an allowance (set_thread_allowance()), it
-     also gets those that the kernel has cached.
+- What is found is what a scan of the row would show (RowSetReader): the same files under the same checks, and the rules
+  for reading a row in docs/internals/tablet.md.
+- No thread waits for the disk with the GIL: where a block is not in memory, it is let go of.
+- What a call uses is its own: a finder is taken from `idle` and put back, so that two threads never share one.
+- A caller that may not wait gets blocks from the block cache. If its thread has an allowance (set_thread_allowance()), it
+  also gets those that the kernel has cached.
 """
 
 # What a cell of base data points into, for as long as it is looked at.

@@ -1,10 +1,10 @@
 """Finds the deltas of one flushed row in its rowset's files and stores in memory.
 
-It is the single-row form of DeltaApplier. docs/internals/tablet.V1 to docs/internals/tablet.V5 hold here too.
+It is the single-row form of DeltaApplier. The rules for reading a row in docs/internals/tablet.md hold here too.
 
- D1  A block of a delta file is decoded and checked whole, by DeltaFile, before a row is looked for in it. Its deltas are then
-     kept in the block cache, with their bytes, in file order.
- D2  A file is passed over only where its footer's statistics say that none of its deltas could matter.
+- A block of a delta file is decoded and checked whole, by DeltaFile, before a row is looked for in it. Its deltas are then
+  kept in the block cache, with their bytes, in file order.
+- A file is passed over only where its footer's statistics say that none of its deltas could matter.
 """
 
 # Those that matter to a snapshot, being gathered. Zeros at first; row_deltas_free() at last.

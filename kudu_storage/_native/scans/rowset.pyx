@@ -2,13 +2,13 @@
 
 Knows column files, deltas and layouts; neither blocks nor superblocks. Python runs a few times a batch and column here,
 never per row. Invariants:
- S1  A batch's deltas are prepared before a column is read: a batch that shows no row costs no column.
- S2  A column file has the type and nullability of the layout's column, and as many rows as the rowset.
- S3  The columns that are tested are evaluated before others are read; these are read where rows are left, and there alone
-     when these lie close. What comes out is what the tests would leave of the whole batch.
- S4  A key that is outside [min_key, max_key], or that the bloom filter turns away, is not looked for in the index. The filter
-     is not asked right after a key was found: the next one is likely here as well.
- S5  Finders are kept for each rowset, so between uses they hold no block: only the block cache has a limit.
+- A batch's deltas are prepared before a column is read: a batch that shows no row costs no column.
+- A column file has the type and nullability of the layout's column, and as many rows as the rowset.
+- The columns that are tested are evaluated before others are read; these are read where rows are left, and there alone
+  when these lie close. What comes out is what the tests would leave of the whole batch.
+- A key that is outside [min_key, max_key], or that the bloom filter turns away, is not looked for in the index. The filter is
+  not asked right after a key was found: the next one is likely here as well.
+- Finders are kept for each rowset, so between uses they hold no block: only the block cache has a limit.
 """
 
 cdef enum:

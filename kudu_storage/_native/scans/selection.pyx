@@ -1,10 +1,10 @@
 """Evaluates one column's predicates on a column file. It knows neither rowsets nor snapshots.
 
- P1  A block of which no row is left is not opened.
- P2  A dictionary entry is evaluated once for each file; codewords are then looked up, and not even read where all entries
-     pass or none does. The decoder has compared each codeword with the dictionary's count (cfile/block.D3).
- P3  A cell that a delta changes is evaluated by its new value alone.
- P4  Comparisons of integers are evaluated on the bit rows of a bitshuffle block without NULLs, which is then not decoded.
+- A block of which no row is left is not opened.
+- A dictionary entry is evaluated once for each file; codewords are then looked up, and not even read where all entries
+  pass or none does. The decoder has compared each codeword with the dictionary's count.
+- A cell that a delta changes is evaluated by its new value alone.
+- Comparisons of integers are evaluated on the bit rows of a bitshuffle block without NULLs, which is then not decoded.
 """
 
 cdef enum:
@@ -67,7 +67,7 @@ cdef bint _judged_in_place(ColumnSelector self, uint64_t first, uint64_t count, 
 
 
 cdef bint _judged_shuffled(ColumnSelector self, uint64_t first, uint64_t count, uint8_t* picked) except -1 nogil:
-    """P4. Returns False if the open block or the column's tests are of another kind."""
+    """Evaluate the tests on the bit rows. Returns False if the open block or the tests are of another kind."""
     cdef BlockDecoder* decoder = &self.cursor.decoder
     cdef const Test* test
     cdef int64_t low, high

@@ -3,9 +3,9 @@
 A request has two parts. Its settings, such as the projection, repeat from one scan to the next, so the server validates
 them once. Its tablet, predicates, bounds and limit change, and are parsed here.
 
-N1  A request is served only if the general path would serve it in the event loop too (scans/service.C2), and with the
-    same response.
-N2  No error is worded here. A request that is unusual in any way is left to the general path, which parses it again.
+- A request is served only if the general path would serve it in the event loop too (scans/service.py), and with the
+  same response.
+- No error is worded here. A request that is unusual in any way is left to the general path, which parses it again.
 One thread at a time.
 """
 
@@ -56,7 +56,7 @@ cdef struct ShortRequest:
     Comparison[PREDICATES_MAX] comparisons
 
 
-# -- requests: each function returns False for anything unusual (N2) ---------------------------------------------------
+# -- requests: each function returns False for anything unusual --------------------------------------------------------
 cdef bint _parse_request(Cursor cursor, ShortRequest* asked, ByteBuffer* settings) noexcept:
     cdef Field field
     cdef uint32_t tag

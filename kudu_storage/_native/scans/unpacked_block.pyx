@@ -7,9 +7,9 @@ the cache holds does not pay for rows that it never asks for.
 Prefix-encoded blocks, and those too large, are not unpacked: a ColumnCursor finds single rows in them.
 
 Knows one block at a time; nothing of rowsets. Invariants:
- U1  What is unpacked is what a ColumnCursor reads from the same block: it is read by one.
- U2  Its size is known, and compared with a limit, before it is allocated.
- U3  Once in the cache it never changes; any thread with a reference may read it.
+- What is unpacked is what a ColumnCursor reads from the same block: it is read by one.
+- Its size is known, and compared with a limit, before it is allocated.
+- Once in the cache it never changes; any thread with a reference may read it.
 """
 
 cdef struct UnpackedBlock:

@@ -1,10 +1,10 @@
 """Allocates and recycles the memory of log entry batches. Declared in batch.pxd. Does no I/O and needs no GIL.
 
-M1  What is kept is at most KEPT_BYTES_MAX, over all logs of the process; `kept_bytes` is its sum.
-M2  A block is kept in the class of its size; it is given to batches that need no more than that, and little less.
-M3  The mutex is taken after any other and held for some instructions only. A fork's child starts with nothing kept.
-M4  Large blocks come from huge pages (huge_pages.pyx) only beyond the most that blocks have ever had from malloc, since its
-    heaps may still hold that much.
+- What is kept is at most KEPT_BYTES_MAX, over all logs of the process; `kept_bytes` is its sum.
+- A block is kept in the class of its size; it is given to batches that need no more than that, and little less.
+- The mutex is taken after any other and held for some instructions only. A fork's child starts with nothing kept.
+- Large blocks come from huge pages (huge_pages.pyx) only beyond the most that blocks have ever had from malloc, since its
+  heaps may still hold that much.
 Builds with AddressSanitizer take each batch from malloc and keep nothing, so that its end and its end of life are watched.
 """
 

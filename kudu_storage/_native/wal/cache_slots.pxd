@@ -1,11 +1,11 @@
 """Batches of one log, by index: bounded in bytes, and possibly with holes. eviction.pyx chooses what to evict.
 
-C1  Slots are ordered by first_index and do not overlap. The first and the last one have a batch.
-C2  `bytes` is the sum of the sizes of the slots that have a batch.
-C3  A log's cache grows to bytes_max while it is read. When a cacheful went by that no reader asked for, and before the first
-    reader, it keeps UNREAD_BYTES_MAX: what is never read should not cost fresh memory, nor drive out of the CPU's
-    caches what is at work. The page cache has the rest.
-C4  Eviction drops the cache's reference only: a reader that holds a batch keeps it.
+- Slots are ordered by first_index and do not overlap. The first and the last one have a batch.
+- `bytes` is the sum of the sizes of the slots that have a batch.
+- A log's cache grows to bytes_max while it is read. When a cacheful went by that no reader asked for, and before the first
+  reader, it keeps UNREAD_BYTES_MAX: what is never read should not cost fresh memory, nor drive out of the CPU's caches what
+  is at work. The page cache has the rest.
+- Eviction drops the cache's reference only: a reader that holds a batch keeps it.
 The owner serialises all calls (a log holds its mutex).
 """
 
@@ -39,7 +39,7 @@ cdef struct BatchCache:
     size_t hole_count
     size_t bytes
     size_t bytes_max
-    size_t bytes_limit      # at most bytes_max (C3)
+    size_t bytes_limit      # at most bytes_max
     bint is_of_log          # Otherwise bytes_limit is bytes_max, and only the owner refers to the batches.
     size_t unread_bytes     # put since a reader asked
     size_t clock            # all bytes that were ever put

@@ -41,7 +41,7 @@ cdef size_t _slots_up_to(const BatchCache* cache, int64_t index) noexcept nogil:
 
 
 cdef size_t _skip_holes(BatchCache* cache, size_t position, bint is_forward) noexcept nogil:
-    """Return the nearest position in one direction that has a batch (C1). Each call halves the path for the next."""
+    """Return the nearest position in one direction that has a batch. Each call halves the path for the next."""
     cdef size_t step = 1 if is_forward else <size_t> -1
     cdef CacheSlot* slot = _at(cache, position)
     cdef CacheSlot* further
@@ -55,7 +55,7 @@ cdef size_t _skip_holes(BatchCache* cache, size_t position, bint is_forward) noe
 
 
 cdef inline void cache_note_use(BatchCache* cache) noexcept nogil:
-    """Let the cache grow to its full size (C3)."""
+    """Let the cache grow to its full size."""
     cache.unread_bytes, cache.bytes_limit = 0, cache.bytes_max
 
 
@@ -140,7 +140,7 @@ cdef inline void cache_drop_oldest(BatchCache* cache) noexcept nogil:
 
 
 cdef void cache_drop(BatchCache* cache, size_t position) noexcept nogil:
-    """Turn a slot into a hole, and remove the holes at the ends (C1)."""
+    """Turn a slot into a hole, and remove the holes at the ends."""
     cdef CacheSlot* slot = _at(cache, position)
     _release_slot(cache, slot)
     slot.batch = NULL

@@ -3,22 +3,22 @@
 A group is what is queued when a write begins, up to 4 MiB or the end of the segment: one pwritev, one sync. The thread
 that writes it ("pumps", in the code) is the group-commit leader. A waiter that finds no leader becomes one; otherwise a
 pool thread does. There is one at a time, which keeps the order. Its I/O is in groups.pyx. W1 to W6 are in
-docs/architecture.md.
+docs/internals/log.md.
 
-K1  written_serial and durable_serial never go back, and durable_serial <= written_serial < next_serial. The indexes of the
-    last operation written and durable go with them; they go back only when Raft replaces operations.
-K2  A batch is acknowledged only in order, and (DURABILITY_FSYNC) only after a sync that came after its write (W1).
-K3  After a failed sync, or a failed write other than for want of space, nothing is acknowledged any more (W2).
-K4  Out of space: the file is cut to the last whole entry, and all that is queued fails in order. Appending goes on
-    once a call has raised that failure, so no acknowledged entry follows a gap that the program does not know of (W6).
-K5  A segment's name is durable before an entry in it is acknowledged (W4; not for DURABILITY_OS).
-K6  What readers see is one history at any time: operations that a group replaces are void from the moment it is written.
-K7  Making a segment ahead of need never fails the log, and holds no thread that another log needs. There is none when the log
-    is closed, poisoned or full, and none for long when it is idle.
-K8  A log whose directory was deleted, or replaced by another, acknowledges nothing more: seen after each sync, by the segment's
-    name, and before each new segment, by the directory's lock file. The other directory is not written to.
-K9  In a shared log (sharing.pyx), a failure fails all that is queued, as in K4, and the log is recovered before the next write.
-    The indexes are those of all processes. The log's append thread, a Python thread, writes in place of the pool.
+- written_serial and durable_serial never go back, and durable_serial <= written_serial < next_serial. The indexes of the
+  last operation written and durable go with them; they go back only when Raft replaces operations.
+- A batch is acknowledged only in order, and (DURABILITY_FSYNC) only after a sync that came after its write (W1).
+- After a failed sync, or a failed write other than for want of space, nothing is acknowledged any more (W2).
+- Out of space: the file is cut to the last whole entry, and all that is queued fails in order. Appending goes on once a
+  call has raised that failure, so no acknowledged entry follows a gap that the program does not know of (W6).
+- A segment's name is durable before an entry in it is acknowledged (W4; not for DURABILITY_OS).
+- What readers see is one history at any time: operations that a group replaces are void from the moment it is written.
+- Making a segment ahead of need never fails the log, and holds no thread that another log needs. There is none when the log
+  is closed, poisoned or full, and none for long when it is idle.
+- A log whose directory was deleted, or replaced by another, acknowledges nothing more: seen after each sync, by the segment's
+  name, and before each new segment, by the directory's lock file. The other directory is not written to.
+- In a shared log (sharing.pyx), a failure fails all that is queued, as when space runs out, and the log is recovered before the
+  next write. The indexes are those of all processes. The log's append thread, a Python thread, writes in place of the pool.
 """
 
 cdef enum TokenState:
@@ -169,7 +169,7 @@ cdef TokenState core_token_state(LogCore* core, const Epoch* epoch, int64_t seri
 
 # -- pumping -----------------------------------------------------------------------------------------------------------
 cdef void _poison(LogCore* core, int error, const char* what) noexcept nogil:
-    """Call with the mutex held (K3). In a shared log, only the group-commit leader calls it (K9)."""
+    """Call with the mutex held. In a shared log, only the group-commit leader calls it."""
     if _is_shared(core) and error != ESTALE:
         core.poison_what = what
         if core.queue_first != NULL:
@@ -194,7 +194,7 @@ cdef void _take_group(LogCore* core, Group* group) noexcept nogil:
 
 
 cdef void _fail_queue(LogCore* core, int error) noexcept nogil:
-    """All that is queued is not in the log, because of a shortage (K4). Call with the mutex held."""
+    """All that is queued is not in the log, because of a shortage. Call with the mutex held."""
     cdef Batch* batch
     cdef Epoch* fresh = <Epoch*> calloc(1, sizeof(Epoch))
     if fresh == NULL:
@@ -237,7 +237,7 @@ cdef Epoch* core_take_unreported(LogCore* core, const Epoch* wanted) noexcept no
 
 
 cdef void _finish_group(LogCore* core, Group* group, bint synced) noexcept nogil:
-    """Take the group off the queue, move the indexes (K1) and say what it replaced (K6). Call with the mutex held."""
+    """Take the group off the queue, move the indexes and say what it replaced. Call with the mutex held."""
     cdef Batch* batch
     cdef int i
     cdef int64_t last = core.written_index, serial = core.written_serial
@@ -654,7 +654,7 @@ cdef void _let_others_pump(LogCore* core) noexcept nogil:
 
 
 cdef void _rest(LogCore* core) noexcept nogil:
-    """A log in which no group was written for a while holds no more space than a new one (K7)."""
+    """A log in which no group was written for a while holds no more space than a new one."""
     cdef int64_t keep
     pthread_mutex_lock(&core.mutex)
     core.idle_job.listed = False

@@ -2,17 +2,17 @@
 
 A reader is a sequence of reads, each of which continues the one before. Time is measured in appended bytes.
 
-V1  Batches behind all readers go first, oldest first. Then goes the batch that is furthest ahead of its next reader.
-V2  A reader may still need all of its last read, since it can have used only a part. The newest batch goes last.
-V3  A reader counts until it has paused for a quarter of the cache's size, or for four times a recent pause if that is
-    longer, but for no more than a cacheful.
-V4  While the table of readers is full, one that it lacks is assumed a quarter of the cache behind the newest batch.
-V5  Readers decide only what is cached, never what a read returns.
+- Batches behind all readers go first, oldest first. Then goes the batch that is furthest ahead of its next reader.
+- A reader may still need all of its last read, since it can have used only a part. The newest batch goes last.
+- A reader counts until it has paused for a quarter of the cache's size, or for four times a recent pause if that is
+  longer, but for no more than a cacheful.
+- While the table of readers is full, one that it lacks is assumed a quarter of the cache behind the newest batch.
+- Readers decide only what is cached, never what a read returns.
 """
 
 cdef enum:
     PATIENCE_FACTOR = 4
-    POSITIONS_MAX = CACHE_READERS_MAX + 2       # V2 and V4 add one each.
+    POSITIONS_MAX = CACHE_READERS_MAX + 2  # The newest batch, and the reader that a full table lacks, add one each.
 
 
 # -- the readers -------------------------------------------------------------------------------------------------------
@@ -65,7 +65,7 @@ cdef inline int _insert_sorted(int64_t* indexes, int count, int64_t index) noexc
 
 
 cdef inline int _reader_indexes(const BatchCache* cache, int64_t* indexes) noexcept nogil:
-    """List the positions that count (V2 to V4) in ascending order, and return their number. The cache is not empty."""
+    """List the positions that count in ascending order, and return their number. The cache is not empty."""
     cdef size_t now = cache.clock - _newest(cache).size.bytes       # No reader is late for the newest batch.
     cdef const CacheReader* reader
     cdef int count = 1, unexpired_count = 0, i
@@ -93,7 +93,7 @@ cdef bint cache_has_unwanted(const BatchCache* cache) noexcept nogil:
 
 # -- evicting ----------------------------------------------------------------------------------------------------------
 cdef size_t _victim(BatchCache* cache, int64_t evictable) noexcept nogil:
-    """Return the position of the batch to evict (V1). The oldest one is evictable."""
+    """Return the position of the batch to evict. The oldest one is evictable."""
     cdef int64_t indexes[POSITIONS_MAX]
     cdef int count = _reader_indexes(cache, indexes), i
     cdef int64_t oldest_last = _last(_at(cache, 0)), furthest = 0, bound

@@ -3,10 +3,10 @@
 An extent is a range of a segment's operations within which none replaces another. Most segments are one extent. Its index has
 at most one mark for each batch. A mark says that an operation and all later ones are at or after an offset.
 
- X1  A mark is a hint. Batches are returned only if they pass both checksums and begin with the wanted operation, and a search
-     fails only after it has read the extent from its start.
- X2  Nothing is allocated by a length from disk before it was compared with the extent's size and with the limit.
- X3  Threads share an extent. It changes only under the GIL, and a read keeps its position in its own variables.
+- A mark is a hint. Batches are returned only if they pass both checksums and begin with the wanted operation, and a search
+  fails only after it has read the extent from its start.
+- Nothing is allocated by a length from disk before it was compared with the extent's size and with the limit.
+- Threads share an extent. It changes only under the GIL, and a read keeps its position in its own variables.
 May not touch: the writer, policy. A small read from the page cache holds the GIL, because releasing it costs as much.
 """
 
@@ -234,7 +234,7 @@ cdef Py_ssize_t _mark_of(Extent extent, int64_t index) noexcept:
 
 
 cdef inline void _add_mark(Extent extent, int64_t index, int64_t offset) noexcept:
-    """Indexes and offsets ascend. A mark that does not, or for which there is no room, is left out (X1)."""
+    """Indexes and offsets ascend. A mark that does not, or for which there is no room, is left out."""
     cdef Py_ssize_t count = extent.mark_count
     cdef uint64_t* grown
     if index < extent.first or (index - extent.first) >> (64 - MARK_OFFSET_BITS) or offset >> MARK_OFFSET_BITS:

@@ -51,7 +51,7 @@ cdef int sync_segment(LogCore* core) noexcept nogil:
             note_failure(core.sharing.page, core.sharing.tail.failure_count, -status)
         is_trusted = kudu_load(&core.sharing.page.failure_count) == core.sharing.tail.failure_count
     if status == 0 and core.lock_inode and is_unlinked(core):
-        status = -ESTALE            # The directory was deleted or replaced (wal/core.K8).
+        status = -ESTALE            # The directory was deleted or replaced.
     if status == 0:
         core.unsynced_since_us = 0
         # With durability "os", the earlier segments and this one's name may still be lost.
@@ -61,8 +61,7 @@ cdef int sync_segment(LogCore* core) noexcept nogil:
 
 
 cdef int _cut_back(LogCore* core) noexcept nogil:
-    """Nothing behind the last whole entry stays, nor comes back after a crash: its waiters were told so
-    (wal/core.K4). 0 or -EIO."""
+    """Nothing behind the last whole entry stays, nor comes back after a crash: its waiters were told so. 0 or -EIO."""
     if cut_segment(core, core.offset) < 0:
         return -EIO
     if sync_segment(core) < 0:
@@ -132,13 +131,13 @@ cdef int close_segment(LogCore* core) noexcept nogil:
 
 
 cdef int _open_segment(LogCore* core) noexcept nogil:
-    """The next segment with its header, under its own name: the one made ahead, or one made now (wal/core.K5). 0, -errno or
+    """The next segment with its header, under its own name: the one made ahead, or one made now. 0, -errno or
     OUT_OF_MEMORY."""
     cdef int64_t sequence = core.sequence + 1
     cdef int64_t header = header_bytes(core, sequence), allocated = header, zeroed = 0
     cdef int status = 0, fd
     if not is_own_directory(core):
-        return -ESTALE              # Another log may have taken the directory's place (wal/core.K8).
+        return -ESTALE              # Another log may have taken the directory's place.
     attach_manifest(core)
     note_begun(core, sequence)
     fd = ahead_take(core, sequence, &allocated, &zeroed)
@@ -397,8 +396,8 @@ cdef int64_t _write_and_index(LogCore* core, Group* group) noexcept nogil:
 
 
 cdef int64_t write_group(LogCore* core, Group* group) noexcept nogil:
-    """Lowers `count` where the segment would be over its size. 0, -errno or OUT_OF_MEMORY; for want of space or
-    memory the file is cut back (wal/core.K4).
+    """Lowers `count` where the segment would be over its size. 0, -errno or OUT_OF_MEMORY; for want of space or memory
+    the file is cut back.
     """
     cdef int64_t began_us = monotonic_us()
     cdef int64_t status = _write_and_index(core, group)

@@ -2,13 +2,13 @@
 
 Blocks are cut one after another from a region, so that one page fault serves 2 MiB of them. Nothing is reused here.
 
-H1  A block consists of whole small pages, and is unmapped by itself. So no block keeps its neighbours resident, and the kernel
-    cannot join what is left of them into a huge page again.
-H2  Beyond the blocks, only the rest of the huge page in which the last one ends is resident.
-H3  The blocks take at most MAPPED_BYTES_MAX. Each may become a mapping of its own, and a process may have only 65,530.
-H4  Blocks are given only while they are asked for fast. The fault of a huge page can take milliseconds, if the kernel has to
-    compact memory or a virtual machine's host has to provide it. A log that grows slowly would gain nothing for that delay.
-H5  The mutex is taken after any other. A fork's child begins a new region.
+- A block consists of whole small pages, and is unmapped by itself. So no block keeps its neighbours resident, and the kernel
+  cannot join what is left of them into a huge page again.
+- Beyond the blocks, only the rest of the huge page in which the last one ends is resident.
+- The blocks take at most MAPPED_BYTES_MAX. Each may become a mapping of its own, and a process may have only 65,530.
+- Blocks are given only while they are asked for fast. The fault of a huge page can take milliseconds, if the kernel has to
+  compact memory or a virtual machine's host has to provide it. A log that grows slowly would gain nothing for that delay.
+- The mutex is taken after any other. A fork's child begins a new region.
 """
 
 cdef enum:
@@ -69,14 +69,14 @@ cdef void huge_free(void* block, size_t size) noexcept nogil:
 
 
 cdef void huge_trim() noexcept nogil:
-    """Give up what is resident beyond the blocks (H2)."""
+    """Give up what is resident beyond the blocks."""
     pthread_mutex_lock(&REGION.mutex)
     _end_region()
     pthread_mutex_unlock(&REGION.mutex)
 
 
 cdef bint _note_asked(size_t size) noexcept nogil:
-    """Return whether blocks are asked for fast (H4). Call with the mutex held."""
+    """Return whether blocks are asked for fast. Call with the mutex held."""
     cdef int64_t now_us = monotonic_us()
     if REGION.asked_bytes == 0:
         REGION.asked_since_us = now_us
@@ -114,7 +114,7 @@ cdef void _unmap_pages(void* pages, size_t size) noexcept nogil:
 
 
 def set_fast_time(double seconds):
-    """For tests: within what time a huge page's worth of blocks has to be asked for (H4)."""
+    """For tests: within what time a huge page's worth of blocks has to be asked for."""
     global _fast_us
     pthread_mutex_lock(&REGION.mutex)
     _fast_us = <int64_t> (seconds * 1e6)

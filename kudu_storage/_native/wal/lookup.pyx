@@ -2,16 +2,16 @@
 
 Python runs only to open an extent, to read the log index and to describe an error (wal/log_reader.py).
 
- L1  An extent belongs to the history in which it was opened. A truncation, a replacement or a recovery, by any process, begins
-     another. What was read is returned only if the history is the same afterwards.
- L2  A log keeps no extent of a segment that log GC has removed, and none once it is closed. A reader that is within such a
-     segment holds its own reference.
- L3  The process keeps at most EXTENTS_MAX extents, no more than a quarter of its limit on descriptors, and MARKS_BYTES_MAX of
-     their indexes. The least recently used go first.
- L4  The GIL guards the lists of extents. Nothing that could run Python is called while one is being changed.
- L5  A reader enters a kept extent only if the segment's path still names the same file. find() spares a closed segment that
-     check, which costs as much as its read.
- L6  No reader enters an active extent once its segment is closed. The segment is opened again, as a closed one.
+- An extent belongs to the history in which it was opened. A truncation, a replacement or a recovery, by any process, begins
+  another. What was read is returned only if the history is the same afterwards.
+- A log keeps no extent of a segment that log GC has removed, and none once it is closed. A reader that is within such a
+  segment holds its own reference.
+- The process keeps at most EXTENTS_MAX extents, no more than a quarter of its limit on descriptors, and MARKS_BYTES_MAX of
+  their indexes. The least recently used go first.
+- The GIL guards the lists of extents. Nothing that could run Python is called while one is being changed.
+- A reader enters a kept extent only if the segment's path still names the same file. find() spares a closed segment that
+  check, which costs as much as its read.
+- No reader enters an active extent once its segment is closed. The segment is opened again, as a closed one.
 """
 
 cdef enum:
@@ -241,7 +241,7 @@ cdef class LogLookup:
                 extent.last, extent.end_offset = max(extent.last, core.written_index), core.seen_offset
             pthread_mutex_unlock(&core.mutex)
             if not is_current:
-                _forget_extent(extent)      # Its segment was closed, and must be opened as such (L6).
+                _forget_extent(extent)      # Its segment was closed, and must be opened as such.
                 return None
         return extent if index <= extent.last else None
 

@@ -1,15 +1,15 @@
 """Checks the stores that a log's COMMITs refer to against the tablet's superblock.
 
- N1  A MemRowSet is flushed when its id is at or below the superblock's last durable one, a delta store when its id is at
-     or below that of its rowset. A transaction's MemRowSet has no id in that order: it is active until the superblock closes
-     the transaction. This module alone decides it.
- N2  The highest ids that were named are kept: new stores get higher ones (internals/tablet.C4).
- N3  A rowset that the superblock does not list was either compacted before it (internals/tablet.C3) or written after it, in
-     which case its changes are not flushed. Its id does not tell which, but a row that it held does: rows move only from
-     MemRowSets to rowsets, and from rowsets to ones with higher ids. So the rowset is later if and only if replay has the
-     row live in the MemRowSet, or in a rowset with a lower id.
- N4  A write that came after a backup is in none of its stores, whatever its COMMIT names or a restart has marked: the source
-     and the backup may both have used an id again. Its rows are found by key.
+- A MemRowSet is flushed when its id is at or below the superblock's last durable one, a delta store when its id is at or
+  below that of its rowset. A transaction's MemRowSet has no id in that order: it is active until the superblock closes the
+  transaction. This module alone decides it.
+- The highest ids that were named are kept: new stores get higher ones.
+- A rowset that the superblock does not list was either compacted before it or written after it, in which case its changes
+  are not flushed. Its id does not tell which, but a row that it held does: rows move only from MemRowSets to rowsets, and
+  from rowsets to ones with higher ids. So the rowset is later if and only if replay has the row live in the MemRowSet, or
+  in a rowset with a lower id.
+- A write that came after a backup is in none of its stores, whatever its COMMIT names or a restart has marked: the source
+  and the backup may both have used an id again. Its rows are found by key.
 """
 
 cdef enum:
@@ -50,9 +50,9 @@ cdef class NamedStores:
     cdef int64_t highest_listed
     cdef int64_t lowest_active          # MemRowSet that was named; -1: none
     cdef UnlistedRowSet[UNLISTED_KNOWN_MAX] unlisted    # by the lowest bits of their ids
-    cdef int64_t later_rowset           # the first that N3 has shown to be later; -1: none
+    cdef int64_t later_rowset           # the first unlisted one that is known to be later than the superblock; -1: none
     cdef public uint64_t flushed_until  # the rows of later writes are looked at even if a restart has marked them as flushed
-    cdef public int64_t backup_index    # the last operation that a backup's stores can hold (N4)
+    cdef public int64_t backup_index    # the last operation that a backup's stores can hold
     # The last OperationResultPB and what it says: rows of one operation, and of many, mostly have the same.
     cdef uint8_t[RESULT_BYTES_KNOWN_MAX] known
     cdef size_t known_bytes             # 0: none
@@ -61,12 +61,13 @@ cdef class NamedStores:
     cdef bint is_active(self, const StoreName* store, Py_ssize_t* rowset) noexcept nogil
     # Takes apart an OperationResultPB: 1, or -1: malformed.
     cdef int read(self, Slice result, RowResult* out) noexcept nogil
-    # N3, for a row of an unlisted rowset. `holder` is the rowset in which the row is live, or -1 for the MemRowSet.
+    # Decide by one of its rows whether an unlisted rowset is later than the superblock. `holder` is the rowset in which
+    # the row is live, or -1 for the MemRowSet.
     cdef RowSetOrder judge_unlisted(self, int64_t rowset_id, bint is_live, int64_t holder) noexcept nogil
 
 
 cdef inline bint follows_backup(NamedStores stores, int64_t index, uint64_t timestamp) noexcept nogil:
-    """N4. The timestamp matters for a copy whose log has lost operations that were flushed."""
+    """Whether a write came after the backup. The timestamp matters for a copy whose log has lost flushed operations."""
     return index > stores.backup_index and timestamp > stores.flushed_until
 
 

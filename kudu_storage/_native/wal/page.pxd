@@ -2,11 +2,11 @@
 
 A process can die at any instruction, so each change of the page is a single atomic store, or becomes visible by one.
 
-P1  Only the holder of the tail's lock publishes a tail. It writes the slot that readers do not use.
-P2  `is_dirty` is set while the files may be ahead of the published tail. If the next holder finds it set, the log is recovered.
-P3  `history` is odd while entries that were published are being removed or replaced, or while the log is being recovered.
-P4  Positions count what was ever published, and never go back. All that is at or below `synced` is on the disk.
-P5  No wait relies on a wake-up alone, because the process that owes it may die. Each has a timeout.
+- Only the holder of the tail's lock publishes a tail. It writes the slot that readers do not use.
+- `is_dirty` is set while the files may be ahead of the published tail. If the next holder finds it set, the log is recovered.
+- `history` is odd while entries that were published are being removed or replaced, or while the log is being recovered.
+- Positions count what was ever published, and never go back. All that is at or below `synced` is on the disk.
+- No wait relies on a wake-up alone, because the process that owes it may die. Each has a timeout.
 """
 
 cdef extern from * nogil:

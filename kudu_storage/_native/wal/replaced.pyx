@@ -1,8 +1,8 @@
 """Finds replaced operations in a segment. An operation replaces all earlier ones with the same or a higher index.
 
 May not touch: files, other segments. Invariant:
- P1  An operation of the segment is void if and only if a later one has an index at or below its own. The later ones that can
-     be the first such are exactly those whose index is not above the one before: the cuts.
+An operation of the segment is void if and only if a later one has an index at or below its own. The later ones that can be
+the first such are exactly those whose index is not above the one before: the cuts.
 """
 
 

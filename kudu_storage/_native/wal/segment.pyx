@@ -1,20 +1,20 @@
 """Sequential scan of one segment file: preads of about 1 MiB, both checksums of each entry, decompression. No GIL.
 
 May not touch: paths (it gets an open descriptor and never closes it), protobuf, policy. Invariants:
- S1  Batches come in file order without holes: a batch is returned only when every byte before it was.
- S2  A returned batch passed its header CRC and its body CRC and decompressed to exactly the length its header names.
- S3  No allocation by a length from disk before that length was compared with the bytes left in the file, with
-     limits.ENTRY_BATCH_BYTES_MAX, and with what the codec can expand to.
- S4  Memory: one raw buffer of max(target, largest entry) and the chunk being filled, of the same bound (after
-     decompression). Uncompressed batches are not copied: the chunk takes the raw buffer over, and only the partial
-     entry at its end is carried into the next one, or read again if it is short.
+- Batches come in file order without holes: a batch is returned only when every byte before it was.
+- A returned batch passed its header CRC and its body CRC and decompressed to exactly the length its header names.
+- No allocation by a length from disk before that length was compared with the bytes left in the file, with
+  limits.ENTRY_BATCH_BYTES_MAX, and with what the codec can expand to.
+- Memory: one raw buffer of max(target, largest entry) and the chunk being filled, of the same bound (after
+  decompression). Uncompressed batches are not copied: the chunk takes the raw buffer over, and only the partial entry
+  at its end is carried into the next one, or read again if it is short.
 
 The end of a segment is decided as Kudu's LogEntryReader does (consensus/log_util.cc). With a footer, anything bad is
 corruption. Without one, the rest of the file is searched, byte by byte, for anything that has the form of an entry
 header with a right checksum: found means corruption, not found means that the writer stopped here.
 
- S5  A segment may be written while it is scanned. A writer goes from front to back: when an entry was seen behind one that is
-     incomplete, that one is complete by now, or corrupt. So corruption in an unclosed segment is looked at again before it is reported.
+- A segment may be written while it is scanned. A writer goes from front to back: when an entry was seen behind one that is incomplete,
+  that one is complete by now, or corrupt. So corruption in an unclosed segment is looked at again before it is reported.
 """
 
 cdef enum:
@@ -316,7 +316,7 @@ cdef class SegmentScanner:
                 return chunk
 
     cdef bint looks_again(self) except *:
-        """After the end: whether to scan again from there, because what seems corrupt may have been written meanwhile (S5)."""
+        """After the end: whether to scan again from there, because what seems corrupt may have been written meanwhile."""
         cdef int64_t behind = self.offset + <int64_t> self.header_bytes + <int64_t> self.stop.stored_bytes
         if self.closed or self.outcome != "corrupt" or self.stop.reason in (STOP_LENGTH_LIMIT, STOP_RATIO):
             return False

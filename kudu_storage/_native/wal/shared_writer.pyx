@@ -45,7 +45,7 @@ cdef class SharedWriter(LogWriter):
             pthread_mutex_lock(&self.core.mutex)
             if not self.core.pumping:
                 read_tail(self.page.page, &tail)
-                if self.core.sharing.file_id != tail.file_id:       # It was synced too (sharing.S3).
+                if self.core.sharing.file_id != tail.file_id:       # It was synced too.
                     fd, self.core.fd, self.core.sharing.file_id = self.core.fd, -1, 0
             pthread_mutex_unlock(&self.core.mutex)
             if fd >= 0:

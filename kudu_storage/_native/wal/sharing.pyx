@@ -3,11 +3,11 @@
 It takes the tail's lock, goes on where the page says, numbers and writes its group, publishes the new tail, and unlocks.
 Then it waits for a sync, which one process runs for all.
 
-S1  A batch is encoded with a guess of its ids. If another process has appended meanwhile, it is encoded again.
-S2  A group is published only once it is written, and acknowledged only if no sync has failed between its write and its sync.
-S3  A segment is synced before the next one is published, so one sync of the open segment covers all that is published.
-S4  Of the writers that a sync has released, the last to return syncs. The others wait for it, for at most half a sync.
-    Otherwise the first would sync alone, and the others would all wait for the next sync.
+- A batch is encoded with a guess of its ids. If another process has appended meanwhile, it is encoded again.
+- A group is published only once it is written, and acknowledged only if no sync has failed between its write and its sync.
+- A segment is synced before the next one is published, so one sync of the open segment covers all that is published.
+- Of the writers that a sync has released, the last to return syncs. The others wait for it, for at most half a sync.
+  Otherwise the first would sync alone, and the others would all wait for the next sync.
 May not touch: the queue, tokens, waiters.
 """
 
@@ -106,7 +106,7 @@ cdef void _give_tail(LogCore* core, int64_t former_position) noexcept nogil:
     cdef bint has_rolled = core.fd < 0 or core.sequence != tail.sequence or tail.file_id == 0
     if has_rolled:
         if core.durability != DURABILITY_OS:
-            raise_synced(own.page, former_position)         # A segment is synced before the next one is published (S3).
+            raise_synced(own.page, former_position)         # A segment is synced before the next one is published.
         own.file_id = tail.file_id = 0 if core.fd < 0 else own.page.published
         own.opened_position = former_position
     tail.sequence, tail.offset, tail.allocated, tail.zeroed = core.sequence, core.offset, core.allocated, core.zeroed
@@ -171,7 +171,7 @@ cdef bint _compress_shared(Batch* batch, int codec) noexcept with gil:
 
 
 cdef Batch* _numbered(const LogCore* core, Batch* batch, const Tail* before) noexcept nogil:
-    """Return a reference to the batch as it is written after that tail, or NULL if memory is short (S1)."""
+    """Return a reference to the batch as it is written after that tail, or NULL if memory is short."""
     cdef Ids* ids = batch.ids
     cdef bint is_compressed_here = core.codec == CODEC_SNAPPY or core.codec == CODEC_ZLIB
     cdef Batch* copy
@@ -324,7 +324,7 @@ cdef int _sync_for_all(LogCore* core) noexcept nogil:
     cdef int64_t began_us
     cdef int status
     read_tail(page, &tail)
-    if tail.file_id != core.sharing.file_id:        # The segment was closed, and so synced (S3).
+    if tail.file_id != core.sharing.file_id:        # The segment was closed, and so synced.
         return 0
     # The manifest is to record what the others have written too.
     core.offset, core.segment_entries = tail.offset, tail.segment_entries
@@ -359,13 +359,13 @@ cdef int sync_shared(LogCore* core) noexcept nogil:
         seen = load_acquire(&page.acknowledged)
         synced = kudu_load(&page.synced)
         fence()
-        if kudu_load(&page.failure_count) != own.tail.failure_count:        # A sync has failed since the write (S2).
+        if kudu_load(&page.failure_count) != own.tail.failure_count:        # A sync has failed since the write.
             status = -<int> kudu_load(&page.failure_errno) or -EIO
             break
         if synced >= own.position:
             break
         lease, now_us = kudu_load(&page.lease), monotonic_us()
-        # Wait briefly for the other writers, so that one sync serves all (S4).
+        # Wait briefly for the other writers, so that one sync serves all.
         if not lease and synced >= own.opened_position and own.tail.groups < kudu_load(&page.expected_groups):
             gather_until_us = gather_until_us or now_us + min(kudu_load(&page.sync_us) // 2, <int64_t> GATHER_US_MAX)
             if now_us < gather_until_us:

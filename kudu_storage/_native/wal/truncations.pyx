@@ -1,8 +1,8 @@
 """Records a log's truncations and replacements. Declared in truncations.pxd. No I/O, and no allocation after creation.
 
-V1  `count` rises with each cut, and what a reader finds after it rose is of the log as the cut left it.
-V2  since(n) names an index at or below all that stayed in cuts after the first n. (Of many at rising indexes the oldest are
-    remembered as one: then it may be lower than it need be.)
+- `count` rises with each cut, and what a reader finds after it rose is of the log as the cut left it.
+- since(n) names an index at or below all that stayed in cuts after the first n. (Of many at rising indexes the oldest are
+  remembered as one: then it may be lower than it need be.)
 """
 
 
@@ -23,7 +23,7 @@ cdef void truncations_add(TruncationList* truncations, int64_t stayed) noexcept 
     while truncations.held and truncations.stayed[truncations.held - 1] >= stayed:
         truncations.held -= 1
     if truncations.held == TRUNCATIONS_HELD:
-        # The lower index with the later number stands for both (V2).
+        # The lower index with the later number stands for both.
         truncations.numbers[0] = truncations.numbers[1]
         for i in range(2, TRUNCATIONS_HELD):
             truncations.numbers[i - 1] = truncations.numbers[i]
@@ -57,7 +57,7 @@ cdef class Truncations:
         while self.page is not None and kudu_load(self.counted) != self.list.count:
             stayed = kudu_load(&self.page.page.cuts.stayed[self.list.count % CUTS_HELD])
             count = kudu_load(self.counted)
-            if not 0 < count - self.list.count < CUTS_HELD:     # The page has forgotten some (V2).
+            if not 0 < count - self.list.count < CUTS_HELD:     # The page has forgotten some.
                 stayed, self.list.count = 0, count - 1
             truncations_add(self.list, stayed)
 

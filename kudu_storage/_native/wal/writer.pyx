@@ -506,7 +506,7 @@ cdef class LogWriter:
                        bint replace=False):
         """Takes over the batch's reference. None: the log's next index is not `next_index` any more (another thread
         appended while this one compressed, or the disk was full and indexes were taken back), or its term is higher.
-        Raises an earlier loss that no call has raised yet, and queues nothing then (wal/core.K4)."""
+        Raises an earlier loss that no call has raised yet, and queues nothing then."""
         cdef Append token = Append.__new__(Append)
         cdef AppendStatus status
         cdef size_t queued = 0

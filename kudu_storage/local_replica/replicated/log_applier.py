@@ -1,10 +1,10 @@
 """Applies the committed operations of a replica's log to its rows in order, and queues their COMMITs.
 
-P1  No Python runs for a batch that is in the log cache (log_applier.pyx). Rows are applied without the GIL.
-P2  A schema change waits for flushes and compactions, and then flushes the in-memory rows, because a follower cannot
-    choose a moment at which its MemRowSet is empty.
-P3  A late write (log_follower.F4) waits in the same way. A flush treats everything below the newest timestamp as
-    applied, and would lose it.
+- No Python runs for a batch that is in the log cache (log_applier.pyx). Rows are applied without the GIL.
+- A schema change waits for flushes and compactions, and then flushes the in-memory rows, because a follower cannot
+  choose a moment at which its MemRowSet is empty.
+- A late write (log_follower.pyx) waits in the same way. A flush treats everything below the newest timestamp as
+  applied, and would lose it.
 
 Not thread-safe. After an error, nothing more may be applied.
 """

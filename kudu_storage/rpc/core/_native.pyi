@@ -246,7 +246,7 @@ class Serving(Side):
     running: dict[int, Request | Requests]      # by call id; only with a call log
     pending_calls: int          # requests without a response yet
     _pending_bytes: int         # their frames
-    _paused: bool               # nothing is received (rpc/server.V1)
+    _paused: bool               # nothing is received
     _late: bool                 # frames being handled have waited in memory; deadlines may have passed
 
     def __init__(self, registry: ServiceRegistry, options: ServerOptions, loop: AbstractEventLoop) -> None: ...
@@ -349,5 +349,5 @@ class Calling(Side):
     def send_probe(self, method: Method) -> None:
         """Send an empty request that is no call: no limit applies to it, and its response is dropped."""
     def _on_outcome(self, call_id: int, outcome: Reply | RpcError) -> None:
-        """End a call with what the peer said. Raises BadFrame (rpc/connection.C6)."""
+        """End a call with what the peer said. Raises BadFrame."""
     def _complete(self, call: Call, outcome: Reply | RpcError) -> None: ...

@@ -5,13 +5,13 @@ A frame has the same layout in both directions (see docs/formats/krpc.md):
     varint           size of the header         then the header: RequestHeader or ResponseHeader
     varint           size of the main part      then the message, followed by its sidecars
 
-F1  A length is compared with its limit before memory is allocated for it, and memory grows only as bytes arrive.
-F2  Parsed frames are memoryviews of the receive buffer, which is reused only when no view is left. So they stay valid,
-    but each keeps its entire buffer alive: copy a small one to keep it.
-F3  Encoding copies no message above COPY_BYTES_MAX. It returns a list of buffers to be written in order.
-F4  rpc_frames.pyx splits and assembles frames, and parses headers in their canonical encoding. The code
-    here parses any other header with protobuf, and words the errors.
-F5  Any input results in frames or in BadFrame, never in another exception.
+- A length is compared with its limit before memory is allocated for it, and memory grows only as bytes arrive.
+- Parsed frames are memoryviews of the receive buffer, which is reused only when no view is left. So they stay valid,
+  but each keeps its entire buffer alive: copy a small one to keep it.
+- Encoding copies no message above COPY_BYTES_MAX. It returns a list of buffers to be written in order.
+- rpc_frames.pyx splits and assembles frames, and parses headers in their canonical encoding. The code here parses any
+  other header with protobuf, and words the errors.
+- Any input results in frames or in BadFrame, never in another exception.
 """
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import pairwise

@@ -1,6 +1,6 @@
 """Inbound RPCs on a server, from the request frame to the response.
 
-The rules are rpc/server.V1 to rpc/server.V5, rpc/services.S1 and rpc/services.S2.
+The rules of rpc/server.py and rpc/services.py hold here too.
 
 Runs on one loop's thread.
 """
@@ -317,10 +317,10 @@ cdef class Serving(Side):
 
     cdef int transmit(self, list buffers, Py_ssize_t size) except -1:
         if self.state is CLOSED or self.link is None:
-            return 0    # The peer has disconnected (rpc/services.S2).
+            return 0    # The peer has disconnected.
         cdef Outgoing out = Outgoing.__new__(Outgoing)
         out.buffers, out.size_bytes = buffers, size
-        # Follow-ups apply the batches of many tablets. Their responses leave in one run afterwards (follow_ups.U3).
+        # Follow-ups apply the batches of many tablets. Their responses leave in one run afterwards.
         self.put(out, self.pending_calls == 0 and not is_following_up())
         if self.link_bytes() > self.send_bytes_max:
             self.link.notify_below = self.send_bytes_max // 2

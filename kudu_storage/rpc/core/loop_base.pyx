@@ -1,11 +1,11 @@
 """The iterations, callbacks and timers of an asyncio event loop, for servers and for synchronous clients.
 
-E1  Callbacks run in asyncio's order: those that were ready, those of descriptors, then the timers that are due. One
-    that is added during an iteration runs in the next one.
-E2  Follow-ups (_native/base/follow_ups.pyx) run after the callbacks of an iteration. So the writes of all connections
-    form one batch for each tablet, and the RPCs of all tablets leave in one system call for each peer.
-E3  An iteration that takes longer than FOLLOW_UP_DELAY_S also runs them in between.
-E4  Python's signal handlers run before the loop waits, even if no Python code has run since their signal.
+- Callbacks run in asyncio's order: those that were ready, those of descriptors, then the timers that are due. One that
+  is added during an iteration runs in the next one.
+- Follow-ups (_native/base/follow_ups.pyx) run after the callbacks of an iteration. So the writes of all connections
+  form one batch for each tablet, and the RPCs of all tablets leave in one system call for each peer.
+- An iteration that takes longer than FOLLOW_UP_DELAY_S also runs them in between.
+- Python's signal handlers run before the loop waits, even if no Python code has run since their signal.
 It relies on these private parts of asyncio: a loop's _ready, _stopping, _closed, _thread_id and hooks for asynchronous
 generators, the fields of a Handle, and the selector's table of descriptors.
 Runs on one loop's thread.
@@ -202,7 +202,7 @@ cdef class LoopBase:
             set_asyncgen_hooks(first_iteration, finalizer)
 
     cdef int iterate(self) except -1:
-        Py_MakePendingCalls()       # Signal handlers must run before the loop waits (E4).
+        Py_MakePendingCalls()       # Signal handlers must run before the loop waits.
         cdef int wait_ms = self.wait_ms()
         if self._poll is None:
             self.epoll(wait_ms)
@@ -254,7 +254,7 @@ cdef class LoopBase:
         return 0
 
     cdef Py_ssize_t run_ready(self, Py_ssize_t count_max) except -1:
-        """Run some of the callbacks that are ready, then their follow-ups (E2, E3). Returns the number of callbacks."""
+        """Run some of the callbacks that are ready, then their follow-ups. Returns the number of callbacks."""
         cdef double end_s = loop_time(None) + FOLLOW_UP_DELAY_S
         cdef Py_ssize_t count = 0
         cdef bint is_outermost = begin_callback(self)

@@ -1,6 +1,6 @@
 """Outbound RPCs on a client, from the request to its outcome. Runs on one loop's thread.
 
-The rules are rpc/connection.C1 to rpc/connection.C6.
+The rules of rpc/connection.py hold here too.
 """
 
 TICKS_PER_S = 256       # the resolution of deadlines

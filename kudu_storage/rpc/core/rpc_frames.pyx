@@ -1,5 +1,4 @@
-"""Parses krpc frames from received memory, and builds them. The format is in rpc/core/framing.py; framing.F1 to
-framing.F5 hold here.
+"""Parses krpc frames from received memory, and builds them. The format is in rpc/core/framing.py, whose rules apply.
 
 A header that is not as writers write it (unknown or doubled fields, corruption) or that tells of an error gives None, and
 rpc/core/framing.py reads it by protobuf and names its fault. So nothing here may take a header that it would refuse.
@@ -250,7 +249,7 @@ cdef class FrameReader:
         return False
 
     cdef int _make_room(self, Py_ssize_t size) except -1:
-        """See that the frame of `size` bytes at `start` can go on to be received (framing.F1, framing.F2)."""
+        """See that the frame of `size` bytes at `start` can go on to be received."""
         cdef Py_ssize_t pending = self.end - self.start, room = self.capacity - self.end
         cdef bytearray buffer
         cdef PooledBytes pooled

@@ -1,4 +1,4 @@
-"""The bytes of a connection, between its socket and its frames. The rules are rpc/link.L1 to rpc/link.L4.
+"""The bytes of a connection, between its socket and its frames. The rules of rpc/link.py hold here too.
 
 A Stream and a Side call each other in C. Any other link or owner (TLS) is called by the protocols of rpc/link.py.
 Runs on one loop's thread.

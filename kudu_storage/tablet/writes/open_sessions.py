@@ -1,9 +1,9 @@
 """Tracks open sessions, and handles their operations when their tablet is closed or the interpreter exits.
 
-E1  An accepted operation is confirmed, or counted in an exception or a log message (tablet/writes/session.N3).
-E2  A manual session is not flushed if an exception leaves its block, or that of its tablet. Nor does the exit flush it:
-    a task may have failed in the middle of its batch long ago, and its exception has only kept the session alive.
-E3  A session that was dropped and could not write all its operations stays open, so that closing reports them.
+- An accepted operation is confirmed, or counted in an exception or a log message.
+- A manual session is not flushed if an exception leaves its block, or that of its tablet. Nor does the exit flush it: a
+  task may have failed in the middle of its batch long ago, and its exception has only kept the session alive.
+- A session that was dropped and could not write all its operations stays open, so that closing reports them.
 """
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -76,7 +76,7 @@ class OpenSession(Protocol):
 
 
 _open: WeakMembers[OpenSession] = WeakMembers()
-# By each open session's id(): its tablet's parts, which a garbage cycle would otherwise close first, or itself (E3).
+# By each open session's id(): its tablet's parts, which a garbage cycle would otherwise close first, or itself.
 _kept: dict[int, object] = {}
 
 
@@ -104,7 +104,7 @@ def _log_rejected(error: RowErrors, why: str) -> None:
 class ClosingSessions:
     """The sessions of a tablet that is being closed. Call flush() before its log is closed, and end() afterwards.
 
-    `left_by` is the name of the exception that left the tablet's `with` block, in which case nothing is raised (E2).
+    `left_by` is the name of the exception that left the tablet's `with` block, in which case nothing is raised.
     """
 
     def __init__(self, rows: WrittenRows, left_by: str | None) -> None:

@@ -4,20 +4,20 @@
     sync         apply() sends and waits
     background   apply() sends full batches without waiting; the rest is sent within a second
 
-N1  The buffered and unfinished operations are bounded. At the limit, apply() raises SessionFull (manual) or waits.
-N2  Every operation that apply() accepts completes exactly once: it is applied, or its error is in get_pending_errors().
-    An error of the log itself is raised, and operations that are certainly not in the log are kept for the next
-    flush(). Only discard() drops operations silently.
-N3  Closing the tablet flushes its sessions, and the exit those that are not manual. Operations that are not written
-    then, or were in a manual session that was dropped or left by an exception, are counted in an exception or a log
-    message. So are those whose outcome is unknown then, unless a call has raised their error.
-N4  The lock is never held during a wait. Meanwhile another thread, or a signal handler of this one, may send and
-    complete the next batches, so the front of the queue is read again after each wait. It may also take batches out
-    that have not completed, to send them again or to drop them. A flush then begins anew, or raises.
-N5  A guest of a shared tablet withdraws a batch when a wait for it is given up. Unless the owner had begun it, the
-    batch is then unsent again, as one that waits for a transaction is in the owner.
-N6  If the session has failed to write and has taken no operation since, closing writes none that would undo a later
-    change of its row (table/newer_rows.py). What other sessions held by then is not later. flush() writes all.
+- The buffered and unfinished operations are bounded. At the limit, apply() raises SessionFull (manual) or waits.
+- Every operation that apply() accepts completes exactly once: it is applied, or its error is in get_pending_errors().
+  An error of the log itself is raised, and operations that are certainly not in the log are kept for the next flush().
+  Only discard() drops operations silently.
+- Closing the tablet flushes its sessions, and the exit those that are not manual. Operations that are not written then,
+  or were in a manual session that was dropped or left by an exception, are counted in an exception or a log message. So
+  are those whose outcome is unknown then, unless a call has raised their error.
+- The lock is never held during a wait. Meanwhile another thread, or a signal handler of this one, may send and complete
+  the next batches, so the front of the queue is read again after each wait. It may also take batches out that have not
+  completed, to send them again or to drop them. A flush then begins anew, or raises.
+- A guest of a shared tablet withdraws a batch when a wait for it is given up. Unless the owner had begun it, the batch
+  is then unsent again, as one that waits for a transaction is in the owner.
+- If the session has failed to write and has taken no operation since, closing writes none that would undo a later
+  change of its row (table/newer_rows.py). What other sessions held by then is not later. flush() writes all.
 
 Threads may share a session.
 """
@@ -127,7 +127,7 @@ class Session(NewOperations[WriteOperation]):
                  flush_interval: float = 1.0, _table: Hashable = None) -> None:
         self._leader, self._reads, self._table = leader, weakref.ref(reads), _table
         self._used_at = 0                               # the hybrid time of its failure, or of its last completed batch
-        self._earlier: list[RowBatch] | None = None     # what other sessions held at its failure; None without one (N6)
+        self._earlier: list[RowBatch] | None = None     # what other sessions held at its failure; None without one
         self._lock = StepLock("a session method")
         self._timeout = timeout
         self._buffer_bytes = parse_bytes(buffer_size)
@@ -137,7 +137,7 @@ class Session(NewOperations[WriteOperation]):
         self._changes: dict[int, Changes] = {}          # of the gathered operations, by position
         self._sent: deque[_Sent] = deque()
         self._held_bytes = 0                            # of sealed and sent batches
-        self._requeue_count = self._drop_count = 0      # Each is raised before the queues change (N4).
+        self._requeue_count = self._drop_count = 0      # Each is raised before the queues change.
         self._rejected = RejectedRows(error_limit)
         self._failure: KuduStorageError | None = None   # of a flush in the background
         self._has_raised = False                        # A call has raised the last failure to write.
@@ -276,7 +276,7 @@ class Session(NewOperations[WriteOperation]):
         while True:
             with uninterrupted, self._lock:
                 requeue_count = self._requeue_count
-            # A withdrawn batch is unsent again (N5).
+            # A withdrawn batch is unsent again.
             with contextlib.suppress(RequestWithdrawn), self._noting_failure():
                 await self._write_sealed_async()
                 if requeue_count == self._requeue_count:
@@ -357,7 +357,7 @@ class Session(NewOperations[WriteOperation]):
             return [sent.batch for sent in self._sent] + [batch for batch, _ in self._sealed]
 
     def forget_reported(self) -> None:
-        """Drop the batches in doubt whose error a call has raised, before the last flush (N3). For internal use."""
+        """Drop the batches in doubt whose error a call has raised, before the last flush. For internal use."""
         with uninterrupted, self._lock:
             for sent in [sent for sent in self._sent if sent.is_reported and not sent.is_lost]:
                 self._drop_count += 1
@@ -367,10 +367,10 @@ class Session(NewOperations[WriteOperation]):
                     self._earlier.append(sent.batch)
 
     def keep_newer_rows(self) -> None:
-        """Drop the operations that closing must not write (N6). For internal use."""
+        """Drop the operations that closing must not write. For internal use."""
         if (earlier := self._earlier) is None or not self.has_pending_operations() or (reads := self._reads()) is None:
             return
-        for sent in tuple(self._sent):      # A batch in flight may still turn out to be lost, or withdrawn (N5).
+        for sent in tuple(self._sent):      # A batch in flight may still turn out to be lost, or withdrawn.
             with contextlib.suppress(NoSpace, LogPoisoned):      # The flush reports them.
                 sent.operation.token.wait(self._timeout)
         with uninterrupted, self._lock:
@@ -412,7 +412,7 @@ class Session(NewOperations[WriteOperation]):
         return unfinished == Unfinished()
 
     def give_up(self) -> Unfinished:
-        """Close permanently without waiting, and return what the caller has to report (N3). For internal use."""
+        """Close permanently without waiting, and return what the caller has to report. For internal use."""
         unfinished = Unfinished()
         with uninterrupted:
             if self._leader.rows.is_of_this_process:
@@ -480,7 +480,7 @@ class Session(NewOperations[WriteOperation]):
                 self._end_dropped()
 
     def _end_dropped(self) -> None:
-        """The session stays open if it has something to report (open_sessions.E3)."""
+        """The session stays open if it has something to report."""
         self.write_unobserved(DROPPED)
         if count := self._rejected.unraised_count:
             _log.warning("%d row operations were rejected (%s); closing the tablet raises them", count, DROPPED)
@@ -574,7 +574,7 @@ class Session(NewOperations[WriteOperation]):
         while True:
             with self._lock:
                 requeue_count = self._requeue_count
-            # A withdrawn batch is unsent again (N5).
+            # A withdrawn batch is unsent again.
             with contextlib.suppress(RequestWithdrawn), self._noting_failure():
                 self._send(timeout)
                 self._complete_all(timeout)
@@ -582,7 +582,7 @@ class Session(NewOperations[WriteOperation]):
                     return
 
     def _require_no_drop(self, drop_count: int) -> None:
-        """Raise if operations were dropped since a flush began, so that empty queues do not mean success (N4)."""
+        """Raise if operations were dropped since a flush began, so that empty queues do not mean success."""
         if drop_count != self._drop_count:
             self._leader.rows.require_usable()
             raise OutcomeUnknown("discard() or closing has dropped operations of the session during this flush",
@@ -637,7 +637,7 @@ class Session(NewOperations[WriteOperation]):
             return None
 
     def _collect(self, timeout: float | None) -> None:
-        """Complete the batches that are acknowledged, and wait while the session is above its limit (N1)."""
+        """Complete the batches that are acknowledged, and wait while the session is above its limit."""
         while (sent := self._oldest()) is not None \
                 and (sent.operation.acknowledged or self._held_bytes > self._buffer_bytes):
             self._wait_and_complete(sent, timeout)
@@ -669,7 +669,7 @@ class Session(NewOperations[WriteOperation]):
         self._complete(sent)
 
     def _complete(self, sent: _Sent) -> None:
-        """Record the row errors of an acknowledged batch, unless another flush already has (N4)."""
+        """Record the row errors of an acknowledged batch, unless another flush already has."""
         with self._lock:
             if not self._sent or self._sent[0] is not sent:
                 return
@@ -693,7 +693,7 @@ class Session(NewOperations[WriteOperation]):
             self._sent.popleft()            # last, as in _send_one()
 
     def _take_back_lost(self) -> None:
-        """Requeue a batch lost for lack of space, and those after it (stores/ports.K1). The caller holds the lock."""
+        """Requeue a batch lost for lack of space, and those after it. The caller holds the lock."""
         lost = [sent for sent in self._sent if sent.is_lost]
         self._requeue_count += bool(lost)
         for sent in reversed(lost):
@@ -716,7 +716,7 @@ class Session(NewOperations[WriteOperation]):
                     return
                 timer = self._timer = Timer(self._interval, self._flush_in_background, "kudu-storage session")
             try:
-                timer.start()       # it waits for the thread (N4)
+                timer.start()       # it waits for the thread
             except RuntimeError:    # no thread starts while the interpreter ends; the session is flushed then
                 self._timer = None
 
