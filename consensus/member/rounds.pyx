@@ -152,7 +152,7 @@ cdef class Rounds:
             if head.term < term:
                 self._replace_head(term, first, last)
                 continue
-            assert head.next >= first, f"P3: {head.term}.{head.next} was passed over"
+            assert head.next >= first, f"{head.term}.{head.next} was passed over"
             head.give(first, last, results)
             if head.next <= head.last:
                 return

@@ -272,15 +272,15 @@ cdef class BlockCache:
                     needs[is_protected][<size_t> needed] = charge(needed)
                     needed = needed.needs
                 if block.is_protected != is_protected:
-                    raise InternalError("K3: a cached block is in the wrong queue")
+                    raise InternalError("a cached block is in the wrong queue")
                 block = block.older
             if bytes != (self.protected.bytes if is_protected else self.probation.bytes):
-                raise InternalError("K1: a queue's bytes do not add up")
+                raise InternalError("a queue's bytes do not add up")
         if self.needed_bytes != sum((needs[False] | needs[True]).values()) \
                 or self.protected_needed_bytes != sum(needs[True].values()):
-            raise InternalError("K4: the bytes of needed blocks do not add up")
+            raise InternalError("the bytes of needed blocks do not add up")
         if total != self.count or queued != total:
-            raise InternalError("K3: buckets and queues hold different numbers of blocks")
+            raise InternalError("buckets and queues hold different numbers of blocks")
         if self.probation.bytes + self.protected.bytes + self.needed_bytes > self.capacity_bytes \
                 or self.protected.bytes + self.protected_needed_bytes > self.capacity_bytes // 5 * 4:
-            raise InternalError("K1, K2: the block cache exceeds its capacity")
+            raise InternalError("the block cache exceeds its capacity")

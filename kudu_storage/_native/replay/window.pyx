@@ -236,15 +236,15 @@ cdef class PendingWindow:
         cdef size_t copied = 0
         cdef PendingOp* op
         if self.next_index - self.first_pending > <int64_t> self.mask + 1:
-            raise InternalError("P1: more pending operations than slots")
+            raise InternalError("more pending operations than slots")
         for index in range(self.first_pending, self.ready_end):
             if not slot_of(self, index).committed:
-                raise InternalError(f"P1: operation {index} is ready without a COMMIT")
+                raise InternalError(f"operation {index} is ready without a COMMIT")
         for index in range(self.first_pending, self.next_index):
             op = slot_of(self, index)
             copied += op.request.size if op.owns_request else 0
             copied += op.result.size if op.owns_result else 0
             if op.absent and op.request.data != NULL:
-                raise InternalError(f"P2: the operation at index {index} is marked both absent and present")
+                raise InternalError(f"the operation at index {index} is marked both absent and present")
         if copied != self.copied_bytes:
-            raise InternalError(f"P2: {copied} bytes of pending operations are held, {self.copied_bytes} accounted")
+            raise InternalError(f"{copied} bytes of pending operations are held, {self.copied_bytes} accounted")
