@@ -396,7 +396,7 @@ FAST_PATH = [
     Mutation("fast path", "fast path: an input does not wait for the last effect", _NATIVE_DRIVER, "or self._running or self._blocked is not None or", "or self._running or", "", _BYTES, ""),
     Mutation("fast path", "fast path: operations that did not fit into the log's queue count as appended", _NATIVE_DRIVER, "payload, 0) is not None:\n            return False", "payload, 0) is not None:\n            pass", "", _BYTES, ""),
     Mutation("fast path", "fast path: every peer's timestamp is accepted", _NATIVE_DRIVER, "if not self._clock.is_plausible(latest):", "if False:", "", _BYTES, ""),
-    Mutation("fast path", "fast path: a request for another server is accepted", _FAST_PATH_WIRE, "<bytes> head[DESTINATION] != self.uuid or ", "", "", _BYTES, ""),
+    Mutation("fast path", "fast path: a request for another server is accepted", _FAST_PATH_WIRE, "<bytes> head[HEAD_DESTINATION] != self.uuid or ", "", "", _BYTES, ""),
     Mutation("fast path", "fast path, R5: the preceding operation's term is not compared", _FAST_PATH_WIRE, "return preceding_term == update.term", "return True", "", _BYTES, ""),
 ]
 
