@@ -31,7 +31,7 @@ from support.waiting import until
 
 from bench.shared.real_kudu import oracle, process_cpu_seconds
 from bench.shared.rounds import Figures, print_rounds
-from kudu_storage.protos import pb
+from kudu_storage.common.protos import pb
 from kudu_storage.rpc.core.framing import encode_varint
 
 ROWS = 1000             # in each tablet

@@ -36,8 +36,8 @@ from bench.shared.real_kudu import process_cpu_seconds, programs
 from bench.shared.rounds import Figures, print_rounds
 from kudu_servers.local import LocalCluster
 from kudu_storage.client.scan_source import TableSource
-from kudu_storage.query.connection import Database
-from kudu_storage.query.lost_effects import run_alone
+from kudu_storage.table.sql.connection import Database
+from kudu_storage.table.sql.lost_effects import run_alone
 
 HOSTS, TABLETS = 100, 4
 FRAME_ROWS = 100_000

@@ -27,8 +27,8 @@ from kudu_storage import Tablet
 from kudu_storage import client as kudu_client
 from kudu_storage.fs.file_system import format_file_system, server_instance
 from kudu_storage.fs.roots import server_roots
-from kudu_storage.local_replica.copy.held_files import StoppedReplica
 from kudu_storage.rpc import Server, ServiceRegistry
+from kudu_storage.tablet.replica.copy.held_files import StoppedReplica
 
 ROW_BYTES = 4000
 

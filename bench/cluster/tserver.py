@@ -40,11 +40,11 @@ from pathlib import Path
 import kudu_storage.client as kudu
 from bench.shared.real_kudu import load, oracle, process_cpu_seconds, programs
 from bench.shared.rounds import spread
-from kudu_storage.admin.membership import Membership
-from kudu_storage.admin.single_server import CONSENSUS, SingleServer
+from kudu_storage.client.admin.membership import Membership
+from kudu_storage.client.admin.single_server import CONSENSUS, SingleServer
 from kudu_storage.client.cluster.addresses import parse_addresses
+from kudu_storage.common.protos import message_class
 from kudu_storage.errors import KuduStorageError
-from kudu_storage.protos import message_class
 
 TABLETS = 4
 SINGLE_ROWS = 1000

@@ -7,7 +7,7 @@ from pathlib import Path
 from bench import ROOT
 from kudu_storage._native.base import compress, crc32c
 from kudu_storage._native.wal import SegmentScanner
-from kudu_storage.protos import message_class
+from kudu_storage.common.protos import message_class
 
 GOLDEN = ROOT / "tests" / "golden" / "wal"
 CODECS = {"none": 1, "snappy": 2, "lz4": 3, "zlib": 4}

@@ -19,7 +19,7 @@ from consensus.transport import wire
 from consensus.transport._native import ops_field
 from consensus.transport.names import Names
 from kudu_storage.common.opid import OpId
-from kudu_storage.protos import message_class
+from kudu_storage.common.protos import message_class
 
 TABLET = "0123456789abcdef0123456789abcdef"
 TERM, FIRST = 3, 1_000_001

@@ -28,7 +28,7 @@ from support.real_kudu import oracle
 from bench.shared.real_kudu import process_cpu_seconds
 from bench.tablet.scan import FLUSH, NARROW, WIDE, Table, Took, filled, flushed, in_turn, opened
 from kudu_storage._native.rows import ArrowStream, ColumnBlock, Snapshot
-from kudu_storage.protos import message_class
+from kudu_storage.common.protos import message_class
 from kudu_storage.rpc import CallOptions, Proxy, connect
 from kudu_storage.tablet.scans.tablet_scan import TabletScan
 from kudu_storage.tablet.scans.wire_blocks import ColumnarResponses, RowwiseResponses

@@ -25,8 +25,8 @@ from consensus.replica.readiness import BEHIND
 from consensus.replica.recovery import tablet_id_of
 from consensus.replica.snapshots import decode
 from consensus.transport.client_wire import CHECK_REQUEST
-from kudu_storage.background.blocking import to_the_end
 from kudu_storage.common import arguments
+from kudu_storage.common.background.blocking import to_the_end
 from kudu_storage.common.opid import OpId
 from kudu_storage.common.times import Duration
 from kudu_storage.errors import (

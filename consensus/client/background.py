@@ -4,7 +4,7 @@ import threading
 from collections.abc import Coroutine
 from typing import Any
 
-from kudu_storage.process.forks import PerProcess, process_lock
+from kudu_storage.common.process.forks import PerProcess, process_lock
 from kudu_storage.rpc.event_loop import EventLoop
 
 

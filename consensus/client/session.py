@@ -27,8 +27,8 @@ from consensus.transport.client_wire import (
     result_of,
 )
 from consensus.transport.peers import default_options
-from kudu_storage.background.blocking import in_thread
-from kudu_storage.background.tasks import shielded, start_task
+from kudu_storage.common.background.blocking import in_thread
+from kudu_storage.common.background.tasks import shielded, start_task
 from kudu_storage.common.backoff import backoff_s, doubled_s
 from kudu_storage.common.limits import PENDING_BYTES_MAX
 from kudu_storage.common.value_json import encode_value

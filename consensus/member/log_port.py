@@ -25,9 +25,9 @@ from consensus.raft.messages import Kind, Run
 from consensus.transport._native import prepare_ops
 from consensus.transport.payloads import LogBatches, PreparedOperations
 from kudu_storage._native.wal import Append, look
-from kudu_storage.background.blocking import in_thread
+from kudu_storage.common.background.blocking import in_thread
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import InvalidArgument, KuduStorageError
-from kudu_storage.protos import pb
 from kudu_storage.wal.log import Log
 from kudu_storage.wal.log_batches import RUN_BYTES, RUN_LAST, NativeRun, entry_bytes, payload_count_max
 

@@ -20,13 +20,13 @@ from consensus.raft.origin import UNKNOWN_FLOOR, Origin
 from consensus.transport.configs import config_from, config_to, keep_names
 from consensus.transport.extras import new_origin, origin_of, put_origin
 from consensus.transport.names import Names
-from kudu_storage.background.blocking import in_thread
+from kudu_storage.common.background.blocking import in_thread
+from kudu_storage.common.protos import pb
 from kudu_storage.common.shortages import is_shortage
 from kudu_storage.errors import DiskError
 from kudu_storage.fs import Disk
 from kudu_storage.fs.consensus_metadata import read_consensus_metadata, write_consensus_metadata
 from kudu_storage.fs.files.presence import exists, is_dir
-from kudu_storage.protos import pb
 
 _log = logging.getLogger(__name__)
 RETRY_S: Final = 0.5

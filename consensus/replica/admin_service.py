@@ -13,7 +13,7 @@ from consensus.replica.calls import ReplicaCalls
 from consensus.replica.directory_transfer import PART_BYTES
 from consensus.replica.snapshot_manager import Pin
 from consensus.transport.client_wire import encode_response, error_outcome, result_outcome
-from kudu_storage.background.blocking import to_the_end
+from kudu_storage.common.background.blocking import to_the_end
 from kudu_storage.common.value_json import decode_value
 from kudu_storage.errors import (
     InvalidArgument,

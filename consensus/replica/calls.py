@@ -51,7 +51,7 @@ from consensus.replica.snapshot_manager import SnapshotManager
 from consensus.replica.stalls import StallWatch
 from consensus.replica.state_machine import MachineApplier, StateMachine
 from consensus.replica.status import Life, ReplicaStatus, Transferred
-from kudu_storage.background.tasks import start_task
+from kudu_storage.common.background.tasks import start_task
 from kudu_storage.common.opid import OpId
 from kudu_storage.common.sizes import whole_number
 from kudu_storage.common.times import Duration

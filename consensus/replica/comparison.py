@@ -40,7 +40,7 @@ from consensus.replica.snapshots import StateSnapshot
 from consensus.replica.state_machine import MachineApplier
 from consensus.replica.versions import Uses, Versions, uses_from_plain
 from consensus.transport.names import uuid_of_name
-from kudu_storage.background.blocking import to_the_end
+from kudu_storage.common.background.blocking import to_the_end
 from kudu_storage.common.opid import MINIMUM_OPID, OpId
 from kudu_storage.errors import BadFrame, NoSuchMethod, ReplicaClosed, ReplicaError, RpcError, StateDiverged, Timeout
 from kudu_storage.fs import Disk

@@ -18,7 +18,7 @@ from typing import Final
 
 from consensus.replica.manifest import Manifest
 from consensus.replica.snapshot_directories import SnapshotDirectories
-from kudu_storage.background.blocking import to_the_end
+from kudu_storage.common.background.blocking import to_the_end
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import BadFrame, RemoteError, SnapshotIncomplete
 

@@ -40,7 +40,7 @@ from consensus.replica.snapshots import StateSnapshot
 from consensus.replica.state_machine import StateMachine, has_state_hash
 from consensus.replica.state_record import StateRecord
 from kudu_storage._native.wal import Operation
-from kudu_storage.background.blocking import to_the_end, wrap_future
+from kudu_storage.common.background.blocking import to_the_end, wrap_future
 from kudu_storage.errors import InvalidArgument, ResultUnavailable, Unsupported, WrongType
 
 _log = logging.getLogger(__name__)

@@ -13,7 +13,7 @@ from consensus.replica.address_book import AddressBook, open_book, save_book
 from consensus.replica.changes import checked_changes
 from consensus.replica.recovery import Found
 from consensus.replica.trail import TrailFile
-from kudu_storage.background.blocking import in_thread
+from kudu_storage.common.background.blocking import in_thread
 from kudu_storage.errors import KuduStorageError
 from kudu_storage.fs import Disk
 from kudu_storage.fs.files import kinds

@@ -12,7 +12,7 @@ from typing import Any, Final, NamedTuple
 
 from consensus.raft.effects import Role
 from consensus.replica.status import Life, ReplicaStatus
-from kudu_storage.background.blocking import in_thread
+from kudu_storage.common.background.blocking import in_thread
 from kudu_storage.errors import ReplicaClosed, Timeout, WrongLoop
 lazy from consensus.replica.replica import RaftReplica
 

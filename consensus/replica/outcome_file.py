@@ -19,11 +19,11 @@ from consensus.replica.outcomes import UNKNOWN, Outcomes, name_of
 from consensus.replica.versions import Use, uses_from_plain
 from consensus.transport.extras import bytes_of
 from kudu_storage._native.base import bytes_field, crc32c
+from kudu_storage.common.protos import pb
 from kudu_storage.fs import Disk
 from kudu_storage.fs.files import kinds
 from kudu_storage.fs.files.checked_json import load_record, replace_record
 from kudu_storage.fs.files.former_encodings import CHECKSUM_MEMBER, former_outcomes
-from kudu_storage.protos import pb
 
 ERRORS_STORED_MAX: Final = 2048     # The whole file is written for each error of a DiskStateMachine.
 _SNAPSHOT_FIELD: Final = 2040

@@ -22,6 +22,7 @@ from consensus.transport.addresses import is_wildcard
 from consensus.transport.configs import config_before, config_from, record_config
 from consensus.transport.names import Names, is_uuid
 from kudu_storage.common.opid import MINIMUM_OPID, OpId
+from kudu_storage.common.protos import pb
 from kudu_storage.common.shell import command
 from kudu_storage.errors import BadFrame, CorruptionError, InvalidArgument, LogLocked, MissingKey, NoSpace
 from kudu_storage.fs import Disk
@@ -32,7 +33,6 @@ from kudu_storage.fs.files.server_keys import unlock
 from kudu_storage.fs.files.verdict import ReplicaFiles, State, Way, judge_replica
 from kudu_storage.fs.instance import Instance, read_instance, write_instance
 from kudu_storage.fs.set_aside import copy_aside
-from kudu_storage.protos import pb
 from kudu_storage.wal.fill.torn_tail import keep_torn_tail
 from kudu_storage.wal.log import Log
 from kudu_storage.wal.log_directory import LogDirectory

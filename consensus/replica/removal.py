@@ -24,7 +24,7 @@ from consensus.raft.configuration import Config
 from consensus.raft.inputs import InitialConfig, Removed
 from consensus.raft.origin import Origin
 from consensus.replica.fencing import TERM_JUMP_MIN
-from kudu_storage.background.blocking import to_the_end
+from kudu_storage.common.background.blocking import to_the_end
 from kudu_storage.errors import DiskError
 from kudu_storage.fs import Disk
 from kudu_storage.fs.files import kinds

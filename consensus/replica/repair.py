@@ -25,6 +25,7 @@ from consensus.transport._native import fixed64_field
 from consensus.transport.configs import config_from, record_config
 from consensus.transport.extras import GROUP_ID_FIELD, new_origin
 from consensus.transport.names import Names
+from kudu_storage.common.protos import pb
 from kudu_storage.common.shell import shell_command
 from kudu_storage.errors import CorruptionError, InvalidArgument, KuduStorageError, MissingKey, NewerVersion, NotFound
 from kudu_storage.fs import Disk
@@ -33,7 +34,6 @@ from kudu_storage.fs.files import kinds
 from kudu_storage.fs.files.presence import exists
 from kudu_storage.fs.files.verdict import Losses, ReplicaFiles, State, Way, judge_replica
 from kudu_storage.fs.set_aside import set_aside
-from kudu_storage.protos import pb
 from kudu_storage.wal.fill.acknowledged import last_acknowledged
 from kudu_storage.wal.log import Log
 from kudu_storage.wal.log_directory import LogDirectory

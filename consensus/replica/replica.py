@@ -78,10 +78,11 @@ from consensus.transport.memory import MemoryTransport
 from consensus.transport.names import check_name
 from consensus.transport.peers import default_options
 from consensus.transport.snapshot_transfer import CopyingTransport
-from kudu_storage.background.blocking import in_thread, reserve_executor, to_the_end
-from kudu_storage.background.tasks import shielded, start_task
 from kudu_storage.common import arguments
+from kudu_storage.common.background.blocking import in_thread, reserve_executor, to_the_end
+from kudu_storage.common.background.tasks import shielded, start_task
 from kudu_storage.common.opid import OpId
+from kudu_storage.common.protos import pb
 from kudu_storage.common.sizes import parse_bytes
 from kudu_storage.errors import (
     CorruptionError,
@@ -97,7 +98,6 @@ from kudu_storage.fs import Disk
 from kudu_storage.fs.files import kinds
 from kudu_storage.fs.files.key_providers import provider_of
 from kudu_storage.fs.set_aside import COPIES_MAX, copies_set_aside, remove_surplus_copies, set_aside
-from kudu_storage.protos import pb
 from kudu_storage.rpc.certificate_files import Tls, check_tls, server_options
 from kudu_storage.wal.log import Log
 from kudu_storage.wal.loss_record import read_losses, record_losses

@@ -17,8 +17,8 @@ from typing import NamedTuple
 from consensus.replica.manifest import Manifest
 from consensus.replica.snapshot_directories import SnapshotDirectories
 from consensus.replica.snapshots import StateSnapshot, decode, read_bytes, write_snapshot
-from kudu_storage.background.blocking import in_thread, to_the_end
-from kudu_storage.background.tasks import shielded, start_task
+from kudu_storage.common.background.blocking import in_thread, to_the_end
+from kudu_storage.common.background.tasks import shielded, start_task
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import ReplicaClosed
 from kudu_storage.fs import Disk

@@ -8,7 +8,7 @@ import secrets
 from functools import partial
 from itertools import pairwise
 
-from kudu_storage.background.blocking import in_thread
+from kudu_storage.common.background.blocking import in_thread
 from kudu_storage.errors import DiskError
 from kudu_storage.fs import Disk
 from kudu_storage.fs.files.encryption import FileCipher

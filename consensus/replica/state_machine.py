@@ -32,7 +32,7 @@ from consensus.replica.unconfirmed import UnconfirmedResults
 from consensus.replica.versions import Versions
 from consensus.transport.client_wire import CHECK_REQUEST, PROBE_REQUEST
 from kudu_storage._native.wal import Operation
-from kudu_storage.background.tasks import start_task
+from kudu_storage.common.background.tasks import start_task
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import Collected, ReplicaClosed, ResultUnavailable, Unsupported, WrongType
 from kudu_storage.wal.log_batches import NativeRun

@@ -15,6 +15,7 @@ from consensus.transport.configs import config_record
 from consensus.transport.extras import put_origin
 from consensus.transport.names import Names
 from kudu_storage.common.opid import MINIMUM_OPID, OpId
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import CorruptionError, DiskError, InvalidArgument, LogLocked, NotFound
 from kudu_storage.fs import Disk
 from kudu_storage.fs.consensus_metadata import read_consensus_metadata, write_consensus_metadata
@@ -24,7 +25,6 @@ from kudu_storage.fs.files.presence import is_dir
 from kudu_storage.fs.files.server_keys import unlock
 from kudu_storage.fs.files.verdict import Way
 from kudu_storage.fs.instance import read_instance
-from kudu_storage.protos import pb
 from kudu_storage.wal.fill.torn_tail import torn_tail
 from kudu_storage.wal.log import Log
 from kudu_storage.wal.loss_record import read_losses

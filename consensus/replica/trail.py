@@ -20,9 +20,9 @@ from concurrent import futures  # Its ThreadPoolExecutor cannot be imported afte
 from typing import Final
 
 from consensus.raft.effects import Role, RoleChanged
+from kudu_storage.common.process.forks import PerProcess
 from kudu_storage.common.times import utc_text
 from kudu_storage.fs.files.presence import read_if_present
-from kudu_storage.process.forks import PerProcess
 
 _log = logging.getLogger(__name__)
 FILE_BYTES_MAX: Final = 128 << 10

@@ -22,8 +22,8 @@ from consensus.transport.extras import committed_of, encode_field
 from consensus.transport.names import Names
 from consensus.transport.ports import CopyRequest, ReplicaAdmin, TabletCopier
 from consensus.transport.routes import Route
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import BadFrame, InvalidArgument, KuduStorageError, Unsupported
-from kudu_storage.protos import pb
 from kudu_storage.rpc.core.codes import RpcCode
 from kudu_storage.rpc.services import CallRefused
 

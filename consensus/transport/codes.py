@@ -7,7 +7,7 @@ from typing import Final
 
 from consensus.raft.inputs import SendFailure
 from consensus.raft.refusals import Refusal, UpdateError, VoteDenial
-from kudu_storage.protos import pb
+from kudu_storage.common.protos import pb
 
 
 class AppStatus(IntEnum):

@@ -17,8 +17,8 @@ from consensus.raft.progress import Health
 from consensus.raft.status import Status
 from consensus.transport.addresses import join_address, split_address
 from consensus.transport.names import NAME_BYTES_MAX, Names, is_uuid
+from kudu_storage.common.protos import pb, unknown_fields
 from kudu_storage.errors import BadFrame, InvalidArgument
-from kudu_storage.protos import pb, unknown_fields
 
 # More peers than a group has; the core allows at most VOTERS_MAX voters.
 PEERS_MAX: Final = 64

@@ -11,8 +11,8 @@ from consensus.raft.origin import OLD_FILES, Founders, Origin
 from consensus.transport.names import Names
 from kudu_storage._native.base import bytes_field
 from kudu_storage.common.opid import OpId
+from kudu_storage.common.protos import pb, unknown_fields
 from kudu_storage.errors import BadFrame
-from kudu_storage.protos import pb, unknown_fields
 from kudu_storage.rpc.core.framing import Buffer
 
 _extras_pb = pb.RaftExtrasPB

@@ -4,8 +4,8 @@ from typing import Final
 
 from consensus.transport.codes import TabletError
 from consensus.transport.wire import parse
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import BadFrame, RpcError
-from kudu_storage.protos import pb
 from kudu_storage.rpc.connection import Reply
 
 # An update's response has its error in the same field.

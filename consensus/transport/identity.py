@@ -2,7 +2,7 @@
 from typing import Any, Protocol
 
 from consensus.transport.addresses import split_address
-from kudu_storage.protos import pb
+from kudu_storage.common.protos import pb
 from kudu_storage.rpc.services import Request, Service, with_messages
 
 GENERIC: str = "kudu.server.GenericService"

@@ -50,8 +50,8 @@ from consensus.transport.peers import Peers, default_options
 from consensus.transport.ports import ReplicaAdmin, TabletCopier
 from consensus.transport.routes import Deliver, OnConnection, Route
 from consensus.transport.service import SERVICE, ConsensusService
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import BadFrame, InvalidArgument, RemoteError, RpcBackpressure, RpcError
-from kudu_storage.protos import pb
 from kudu_storage.rpc.connection import ClientConnection, OnDone, Reply
 from kudu_storage.rpc.core.framing import COPY_BYTES_MAX, Method, Payload
 from kudu_storage.rpc.options import ConnectionOptions, ServerOptions

@@ -16,7 +16,7 @@ from consensus.raft.inputs import SendFailed
 from consensus.raft.messages import Outgoing, UpdateRequest, UpdateResponse, VoteResponse
 from consensus.raft.origin import Origin
 from consensus.transport.names import Names
-from kudu_storage.background.tasks import shielded
+from kudu_storage.common.background.tasks import shielded
 from kudu_storage.errors import ConnectionLost, NoSuchMethod, ReplicaError
 from kudu_storage.rpc.core.codes import RpcCode
 

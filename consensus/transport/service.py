@@ -16,8 +16,8 @@ from consensus.transport.names import Names
 from consensus.transport.ports import ReplicaAdmin, TabletCopier
 from consensus.transport.routes import Route
 from consensus.transport.wire import Addressed, decode_update, decode_vote_request, parse
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import BadFrame, InvalidArgument, KuduStorageError, Unsupported
-from kudu_storage.protos import pb
 from kudu_storage.rpc.core.codes import RpcCode
 from kudu_storage.rpc.proxy import typed_method
 from kudu_storage.rpc.services import LATER, Answer, CallRefused, Handler, Later, Request, Service

@@ -24,8 +24,8 @@ from weakref import WeakKeyDictionary
 from consensus.transport.krpc import Endpoint, KrpcTransport
 from consensus.transport.ports import ReplicaAdmin
 from kudu_storage._native.base import crc32c
-from kudu_storage.background.blocking import in_thread
-from kudu_storage.background.tasks import shielded
+from kudu_storage.common.background.blocking import in_thread
+from kudu_storage.common.background.tasks import shielded
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import BadFrame, FrameTooLarge, RpcError
 from kudu_storage.rpc.core.codes import RpcCode

@@ -55,8 +55,8 @@ from consensus.transport.extras import (
 from consensus.transport.names import Names
 from consensus.transport.payloads import Operations
 from kudu_storage.common.opid import MINIMUM_OPID, OpId
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import BadFrame
-from kudu_storage.protos import pb
 from kudu_storage.rpc.core.framing import Buffer
 
 TIME_FLOOR_FIELD: Final = 2001

@@ -6,8 +6,8 @@ import time
 from typing import Final
 
 from kudu_servers.base.generic import printable
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import RpcError
-from kudu_storage.protos import pb
 
 _TABLETS_MAX: Final = 10_000        # The oldest failures are forgotten first.
 _ERROR_LENGTH_MAX: Final = 1000

@@ -18,7 +18,7 @@ from kudu_storage.common.hybrid_time import AHEAD_US_MAX, from_micros
 from kudu_storage.errors import KuduStorageError
 from kudu_storage.fs.files import kinds
 from kudu_storage.fs.files.presence import exists
-from kudu_storage.local_replica.lifecycle.read_times import ReadTimes
+from kudu_storage.tablet.replica.lifecycle.read_times import ReadTimes
 
 # Less than a process needs to start, so a restart does not push the clock ahead of the machine's.
 _AHEAD: Final = from_micros(100_000)

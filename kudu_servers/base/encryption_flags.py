@@ -4,9 +4,9 @@ from dataclasses import fields
 from typing import Final
 
 from kudu_servers.base.flags import Flag, Flags
+from kudu_servers.security.key_options import KeyOptions
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.fs.files.key_providers import DEFAULT_PROVIDER_WARNING, DefaultProvider, KeyProvider, UnnamedProvider
-from kudu_storage.keys.options import KeyOptions
 from kudu_storage.rpc.negotiation import Keytab
 
 _log = logging.getLogger(__name__)

@@ -7,8 +7,8 @@ from consensus.transport.identity import GENERIC
 from kudu_servers.base.flags import Flags
 from kudu_storage._native.base import HybridClock, system_us
 from kudu_storage.common.hybrid_time import from_micros
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import InvalidArgument, Unsupported
-from kudu_storage.protos import pb
 from kudu_storage.rpc.proxy import typed_method
 from kudu_storage.rpc.services import Handler, Request, Service, with_messages
 from kudu_storage.tablet.scheduler import Scheduler

@@ -1,6 +1,6 @@
 """HealthService, by which `cluster doctor` learns of a server's disks, certificates and connections to its peers.
 
-The RPC is described in kudu_storage/protos/kudu_storage/health.proto. A request names peers by UUID only, so a caller
+The RPC is described in kudu_storage/common/protos/kudu_storage/health.proto. A request names peers by UUID only, so a caller
 cannot make the server connect to an address that it does not use anyway.
 May not touch: files. Runs on the event loop.
 """
@@ -18,11 +18,11 @@ from kudu_servers.base.reloading import Reloader
 from kudu_servers.base.space import SpaceMonitor
 from kudu_servers.security.keyring import Keyring
 from kudu_servers.tablet_replica.replicated import ReplicatedTablet
-from kudu_storage.background.blocking import in_thread
+from kudu_storage.common.background.blocking import in_thread
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import BadFrame, KuduStorageError, RpcError
 from kudu_storage.fs.blocks.directories import DataDirectory
 from kudu_storage.fs.roots import ServerRoots
-from kudu_storage.protos import pb
 from kudu_storage.rpc.connection import Reply
 from kudu_storage.rpc.core.codes import RpcCode
 from kudu_storage.rpc.core.framing import Method

@@ -8,8 +8,8 @@ from typing import Final
 from google.protobuf.message import DecodeError
 
 from consensus.transport.extras import bytes_of, put_bytes
+from kudu_storage.common.protos import pb, unknown_fields
 from kudu_storage.errors import BadFrame
-from kudu_storage.protos import pb, unknown_fields
 
 # A tablet server's heartbeat has this field, a bool that is true, while one of its disks is down to its reserve.
 _LACKS_SPACE_FIELD: Final = 2001

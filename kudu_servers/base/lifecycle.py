@@ -7,7 +7,7 @@ from typing import Any, Self
 from consensus.transport.addresses import join_address
 from kudu_servers.base.process_memory import ProcessMemory
 from kudu_servers.base.server import ServerBase
-from kudu_storage.background.tasks import shielded, start_task
+from kudu_storage.common.background.tasks import shielded, start_task
 from kudu_storage.errors import InvalidArgument
 
 

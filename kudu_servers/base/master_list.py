@@ -2,7 +2,7 @@
 from typing import Final, NamedTuple
 
 from consensus.transport.extras import bytes_of, put_bytes
-from kudu_storage.protos import pb
+from kudu_storage.common.protos import pb
 
 _CLUSTER_ID_FIELD: Final = 2040     # bytes; empty while the master has no catalog
 _ADDRESS_FIELD: Final = 2041        # repeated bytes, each "host:port"

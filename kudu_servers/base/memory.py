@@ -31,10 +31,10 @@ from kudu_storage._native.base import (
     trim_malloc,
 )
 from kudu_storage._native.wal import drop_kept_batches, kept_batch_bytes
-from kudu_storage.background.blocking import in_thread
-from kudu_storage.background.tasks import start_task
+from kudu_storage.common.background.blocking import in_thread
+from kudu_storage.common.background.tasks import start_task
 from kudu_storage.common.limits import MIB
-from kudu_storage.process.machine_memory import machine_bytes, physical_bytes
+from kudu_storage.common.process.machine_memory import machine_bytes, physical_bytes
 from kudu_storage.rpc.large_frames import LargeFrames
 from kudu_storage.tablet.scheduler import Scheduler
 from kudu_storage.tablet.scheduling.memory_budget import default_budget_bytes

@@ -22,7 +22,7 @@ from kudu_servers.base.event_loop import ServerLoop
 from kudu_servers.base.flags import Flags
 from kudu_servers.base.lifecycle import Server
 from kudu_servers.base.systemd import keep_systemd_informed
-from kudu_storage.background.tasks import start_task
+from kudu_storage.common.background.tasks import start_task
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import DiskError
 from kudu_storage.fs.ownership import check_owner

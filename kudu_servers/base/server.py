@@ -39,14 +39,14 @@ from kudu_servers.security.keyring import Keyring
 from kudu_servers.security.member_certificate import MemberCertificate
 from kudu_servers.tablet_replica.shared import Shared, TabletOptions
 from kudu_storage._native.base import HybridClock
-from kudu_storage.background.blocking import in_thread
+from kudu_storage.common.background.blocking import in_thread
 from kudu_storage.common.limits import MIB
+from kudu_storage.common.protos import pb
 from kudu_storage.common.version import __version__
 from kudu_storage.errors import ConnectionLost, InvalidArgument
 from kudu_storage.fs import Disk
 from kudu_storage.fs.files.replacement import replace_file
 from kudu_storage.fs.roots import server_roots
-from kudu_storage.protos import pb
 from kudu_storage.rpc.link import is_loopback
 from kudu_storage.rpc.negotiation import trusted_subnets
 from kudu_storage.rpc.options import ServerOptions

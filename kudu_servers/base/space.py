@@ -13,13 +13,13 @@ from pathlib import Path
 from typing import Final
 
 from kudu_servers.base.flags import Flags
-from kudu_storage.background.blocking import in_thread
-from kudu_storage.background.tasks import start_task
+from kudu_storage.common.background.blocking import in_thread
+from kudu_storage.common.background.tasks import start_task
 from kudu_storage.common.limits import MIB
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import KuduStorageError
 from kudu_storage.fs.blocks.directories import DataDirectory
 from kudu_storage.fs.files.space import DiskSpace, disk_space
-from kudu_storage.protos import pb
 
 # The next measurement comes before writes at this rate could have used up the space that is left.
 _FILL_BYTES_PER_S: Final = 500 * MIB

@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 
 from consensus.transport.extras import bytes_of, put_bytes
 from kudu_servers.base.heartbeat_extras import VITALS_FIELD
-from kudu_storage.protos import pb
+from kudu_storage.common.protos import pb
 
 LAGS_MAX: Final = 16
 _BUCKET_COUNT: Final = 22       # of a Durations

@@ -21,7 +21,7 @@ from kudu_servers.base.flags import Flags
 from kudu_servers.base.reloading import Reloader
 from kudu_servers.base.web_certificate import WebCertificate
 from kudu_servers.security.expiries import Expiries
-from kudu_storage.background.blocking import in_thread
+from kudu_storage.common.background.blocking import in_thread
 from kudu_storage.errors import ConnectionLost, InvalidArgument, MissingExtra
 
 LIBRARIES: Final = ("jinja2", "prometheus_client", "starlette", "uvicorn")

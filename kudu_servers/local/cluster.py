@@ -19,8 +19,8 @@ from kudu_servers.local.engines import GivenFlags, arguments_of, find_engine
 from kudu_servers.local.layout import LocalServer, plan_servers, server_names
 from kudu_servers.local.supervisor.handle import Supervisor
 from kudu_storage.common.majority import is_majority
+from kudu_storage.common.process import own_process
 from kudu_storage.errors import InvalidArgument, ServerFailed, Timeout, WrongType
-from kudu_storage.process import own_process
 lazy from kudu_servers.local.probes import CATALOG_TABLET, Probe, until
 lazy from kudu_storage.client.client import Client
 lazy from kudu_storage.client.open_table import OpenTable

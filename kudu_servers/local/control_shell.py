@@ -20,8 +20,8 @@ from kudu_servers.local.kerberized import cluster_realm
 from kudu_servers.local.layout import LocalServer
 from kudu_servers.local.supervisor import HOST
 from kudu_storage.common.limits import MIB
+from kudu_storage.common.protos import enum_name, pb
 from kudu_storage.errors import ClusterError, InvalidArgument, KuduStorageError, NotFound, Unsupported
-from kudu_storage.protos import enum_name, pb
 lazy from kudu_servers.local.issuer import Issuer
 
 MESSAGE_BYTES_MAX: Final = 1 * MIB

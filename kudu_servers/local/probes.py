@@ -7,16 +7,16 @@ from typing import Any, Final
 
 from kudu_servers.local.layout import LocalServer
 from kudu_servers.local.supervisor import HOST
-from kudu_storage.admin.placement import tablets_of
-from kudu_storage.admin.single_server import SingleServer
+from kudu_storage.client.admin.placement import tablets_of
+from kudu_storage.client.admin.single_server import SingleServer
 from kudu_storage.client.cluster.access import connection_options
 from kudu_storage.client.cluster.addresses import Address
 from kudu_storage.client.cluster.cluster import Cluster
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.shared_loop import SharedLoop
 from kudu_storage.common.majority import majority_size
+from kudu_storage.common.protos import enum_name
 from kudu_storage.errors import ClusterError, KuduNotAuthorized, Timeout
-from kudu_storage.protos import enum_name
 
 CATALOG_TABLET: Final = "0" * 32
 _MASTER: Final = "kudu.master.MasterService"

@@ -4,9 +4,9 @@ from typing import Final
 
 from kudu_servers.local.cluster import LocalCluster
 from kudu_servers.local.tables import create_table
-from kudu_storage.admin.checksums import ChecksumSettings, checksum_tables
-from kudu_storage.admin.survey import SurveySettings, survey
 from kudu_storage.client import Client, Table
+from kudu_storage.client.admin.checksums import ChecksumSettings, checksum_tables
+from kudu_storage.client.admin.survey import SurveySettings, survey
 from kudu_storage.errors import InternalError
 from kudu_storage.replay import replay
 

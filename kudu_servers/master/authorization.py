@@ -21,12 +21,12 @@ from kudu_servers.master.rules.entries import is_soft_deleted
 from kudu_servers.master.rules.privileges import Need, needs_of, needs_to_create, resource_of
 from kudu_servers.master.rules.refusals import MasterRefusal, not_authorized
 from kudu_servers.master.state.tservers import TServer, TServers
-from kudu_storage.admin.internal_tables import is_internal
-from kudu_storage.admin.privileges.policy import Action, Policy, Privileges, Resource
-from kudu_storage.admin.privileges.policy_file import read_policy
-from kudu_storage.background.blocking import in_thread
+from kudu_storage.client.admin.internal_tables import is_internal
+from kudu_storage.client.admin.privileges.policy import Action, Policy, Privileges, Resource
+from kudu_storage.client.admin.privileges.policy_file import read_policy
+from kudu_storage.common.background.blocking import in_thread
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import InvalidArgument
-from kudu_storage.protos import pb
 
 FLAG: Final = "authz_policy_file"
 _REFRESH_S: Final = 10.0

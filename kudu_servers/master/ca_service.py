@@ -1,6 +1,6 @@
 """ClusterCaService, by which `cluster rotate_ca` replaces the cluster's CA. Runs on the event loop.
 
-The RPC is described in kudu_storage/protos/kudu_storage/cluster_ca.proto.
+The RPC is described in kudu_storage/common/protos/kudu_storage/cluster_ca.proto.
 """
 import time
 from typing import Final
@@ -8,7 +8,7 @@ from typing import Final
 from consensus.transport.codes import AppStatus
 from kudu_servers.master.catalog_manager import CatalogManager
 from kudu_servers.master.rules.refusals import MasterRefusal
-from kudu_storage.protos import pb
+from kudu_storage.common.protos import pb
 from kudu_storage.rpc.services import Request, Service, parse_message
 
 SERVICE: Final = "kudu_storage.ClusterCaService"

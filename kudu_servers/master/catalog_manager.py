@@ -48,15 +48,15 @@ from kudu_servers.tablet_manager.replica import Host
 from kudu_servers.tablet_manager.scrub_setup import set_up_scrub
 from kudu_servers.tablet_replica.replicated import ReplicatedTablet
 from kudu_servers.tablet_replica.shared import TabletOptions
-from kudu_storage.background.blocking import in_thread
-from kudu_storage.background.lasting_executor import LastingExecutor
-from kudu_storage.background.tasks import start_task
+from kudu_storage.common.background.blocking import in_thread
+from kudu_storage.common.background.lasting_executor import LastingExecutor
+from kudu_storage.common.background.tasks import start_task
 from kudu_storage.common.backoff import doubled_s
 from kudu_storage.errors import InvalidArgument, KuduStorageError, NewerVersion
 from kudu_storage.fs.consensus_metadata import write_consensus_metadata
 from kudu_storage.fs.superblock import READY
-from kudu_storage.local_replica.copy.rules import TOMBSTONED
-from kudu_storage.local_replica.replicated.losses import LOSSES
+from kudu_storage.tablet.replica.copy.rules import TOMBSTONED
+from kudu_storage.tablet.replica.replicated.losses import LOSSES
 
 _TICK_S: Final = 1.0
 _CONFIRMATION_S: Final = 5.0        # The client then looks for another leader.

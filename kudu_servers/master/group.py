@@ -28,8 +28,8 @@ from kudu_servers.master.rules.flags import FLAGS, PORT
 from kudu_servers.master.rules.refusals import MasterError, MasterRefusal, not_leading
 from kudu_servers.tablet_manager.files import MASTERS_TABLET
 from kudu_servers.tablet_replica.replicated import ReplicatedTablet
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import InvalidArgument, KuduStorageError, RemoteError, RpcError
-from kudu_storage.protos import pb
 from kudu_storage.rpc.channel import Channel
 from kudu_storage.rpc.proxy import CallOptions, Proxy, typed_method
 from kudu_storage.rpc.services import CallRefused

@@ -27,9 +27,9 @@ from kudu_servers.master.group import CONSENSUS, SERVICE, Group, MasterDescripti
 from kudu_servers.master.rules.refusals import MasterError
 from kudu_servers.master.survey import Survey, peer_of, take_survey
 from kudu_servers.tablet_manager.files import MASTERS_TABLET
+from kudu_storage.common.protos import pb
 from kudu_storage.common.shell import command
 from kudu_storage.errors import InvalidArgument, RpcError, Timeout
-from kudu_storage.protos import pb
 
 _TIMEOUT_FLAG: Final = "raft_get_node_instance_timeout_ms"
 _PAUSE_S_MIN: Final = 0.01

@@ -20,6 +20,7 @@ from kudu_servers.master.state.sys_catalog import Change, Entry, new_superblock,
 from kudu_servers.tablet_copy.local import copy_local_tablet
 from kudu_servers.tablet_manager.files import MASTERS_TABLET, ReplicaFiles
 from kudu_storage.common.hybrid_time import now
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import BadFormat, InvalidArgument, NotFound, ReplicaPresent, Unsupported
 from kudu_storage.fs import Disk
 from kudu_storage.fs.consensus_metadata import OPID_INDEX_NONE, read_consensus_metadata, write_consensus_metadata
@@ -30,11 +31,10 @@ from kudu_storage.fs.files.presence import exists, is_dir
 from kudu_storage.fs.offline import stopped_server
 from kudu_storage.fs.roots import ServerRoots, server_roots
 from kudu_storage.fs.superblock import from_message, read_superblock
-from kudu_storage.local_replica.copy.held_files import StoppedReplica
-from kudu_storage.protos import pb
-from kudu_storage.replay.log_replay import replay_files
 from kudu_storage.schema.row_codec import CELL_BYTES_DEFAULT_MAX
 from kudu_storage.table.conditions import store_version_column_id
+from kudu_storage.tablet.bootstrap.log_replay import replay_files
+from kudu_storage.tablet.replica.copy.held_files import StoppedReplica
 from kudu_storage.wal.log import Log
 from kudu_storage.wal.log_scan import scan_log
 

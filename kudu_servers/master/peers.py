@@ -16,7 +16,7 @@ from typing import Final
 
 from consensus.transport.codes import AppStatus, TabletError, TabletRefusal
 from kudu_servers.master.group import Group
-from kudu_storage.background.tasks import start_task
+from kudu_storage.common.background.tasks import start_task
 from kudu_storage.errors import InvalidArgument, RpcError
 
 _ASK_INTERVAL_S: Final = 0.5

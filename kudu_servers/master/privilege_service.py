@@ -1,6 +1,6 @@
 """PrivilegeService, by which `privileges check` and `cluster doctor` ask a master about its policy.
 
-The RPCs are described in kudu_storage/protos/kudu_storage/privileges.proto.
+The RPCs are described in kudu_storage/common/protos/kudu_storage/privileges.proto.
 May not touch: files. Runs on the event loop.
 """
 from typing import Final
@@ -11,10 +11,10 @@ from kudu_servers.base.generic import printable
 from kudu_servers.master.authorization import FLAG, resource_named
 from kudu_servers.master.catalog_manager import CatalogManager
 from kudu_servers.master.rules.refusals import MasterRefusal, not_authorized
-from kudu_storage.admin.privileges.explanation import Explanation, explain
-from kudu_storage.admin.privileges.policy import Action, Resource
+from kudu_storage.client.admin.privileges.explanation import Explanation, explain
+from kudu_storage.client.admin.privileges.policy import Action, Resource
 from kudu_storage.common.limits import COLUMN_COUNT_MAX
-from kudu_storage.protos import pb
+from kudu_storage.common.protos import pb
 from kudu_storage.rpc.services import Request, Service, with_messages
 
 SERVICE: Final = "kudu_storage.PrivilegeService"

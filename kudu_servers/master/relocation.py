@@ -19,8 +19,8 @@ from kudu_servers.master.group import CONSENSUS, Group, host_port
 from kudu_servers.master.survey import Survey, peer_of, take_survey
 from kudu_servers.tablet_manager.files import MASTERS_TABLET
 from kudu_servers.tablet_manager.manager import TabletManager
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import RpcError
-from kudu_storage.protos import pb
 from kudu_storage.rpc.services import Request, Service, parse_message
 
 _SERVICE: Final = "kudu_storage.RelocationService"

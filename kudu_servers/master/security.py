@@ -25,9 +25,9 @@ from kudu_servers.master.state.sys_catalog import Change, Entry, SysCatalog, ent
 from kudu_servers.security.ca_wire import cluster_ca_of, put_cluster_ca
 from kudu_servers.security.keyring import NO_KEYS_WANTED, Keyring
 from kudu_servers.security.secrets import password_from
-from kudu_storage.background.blocking import in_thread
+from kudu_storage.common.background.blocking import in_thread
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import AuthenticationRefused, BadFormat
-from kudu_storage.protos import pb
 from kudu_storage.rpc.core.codes import RpcCode
 from kudu_storage.rpc.services import CallRefused, Peer, Request
 lazy from kudu_servers.security.ca_entry import CaEntry

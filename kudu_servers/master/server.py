@@ -22,8 +22,8 @@ from kudu_servers.master.privilege_service import PrivilegeService
 from kudu_servers.master.rules.flags import FLAGS, PORT, check_flags
 from kudu_servers.master.service import MasterService
 from kudu_servers.master.state.load_history import History
-from kudu_storage.background.blocking import in_thread
-from kudu_storage.background.tasks import start_task
+from kudu_storage.common.background.blocking import in_thread
+from kudu_storage.common.background.tasks import start_task
 from kudu_storage.errors import KuduStorageError, Timeout
 from kudu_storage.fs import Disk
 from kudu_storage.fs.erasure import erase_command, is_erasable

@@ -36,7 +36,7 @@ from kudu_servers.master.leader.term import Leader
 from kudu_servers.master.rules.flags import features_of
 from kudu_servers.master.rules.refusals import MasterError, MasterRefusal
 from kudu_servers.master.state.tservers import TServer
-from kudu_storage.protos import pb
+from kudu_storage.common.protos import pb
 from kudu_storage.rpc.proxy import typed_method
 from kudu_storage.rpc.services import CallRefused, Handler, Request, Service, parse_message
 

@@ -7,8 +7,8 @@ from consensus.transport.addresses import join_address
 from consensus.transport.configs import address_from
 from kudu_servers.base.server import ServerBase
 from kudu_servers.master.group import Group, MasterDescription, spelled
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import InvalidArgument, RpcError
-from kudu_storage.protos import pb
 
 
 class Survey(NamedTuple):

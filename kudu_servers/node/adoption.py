@@ -15,6 +15,7 @@ from typing import Final
 from kudu_servers.node.lone_catalog import catalog_of, rebuild_catalog
 from kudu_storage.common.disk_errors import disk_errors
 from kudu_storage.common.hybrid_time import AHEAD_US_MAX, from_micros, now, to_datetime
+from kudu_storage.common.protos import pb
 from kudu_storage.common.shell import command
 from kudu_storage.embedded.backends.openable import openable_superblock
 from kudu_storage.embedded.tablet import Tablet
@@ -39,10 +40,9 @@ from kudu_storage.fs.offline import stopped_server
 from kudu_storage.fs.ownership import check_owner
 from kudu_storage.fs.roots import ServerRoots, server_roots
 from kudu_storage.fs.superblock import Superblock, read_superblock
-from kudu_storage.local_replica.lifecycle.read_times import ReadTimes
-from kudu_storage.protos import pb
 from kudu_storage.schema.row_codec import CELL_BYTES_DEFAULT_MAX
 from kudu_storage.schema.rules import check_table_name
+from kudu_storage.tablet.replica.lifecycle.read_times import ReadTimes
 from kudu_storage.wal.archive_record import read_record
 from kudu_storage.wal.consumer_positions import consumer_names
 from kudu_storage.wal.missing_log import is_log

@@ -10,7 +10,7 @@ from consensus.transport.addresses import split_address
 from kudu_servers.base.generic import printable
 from kudu_servers.node.settings import master_address
 from kudu_servers.tablet_manager.manager import TabletManager
-from kudu_storage.admin.single_server import CATALOG
+from kudu_storage.client.admin.single_server import CATALOG
 from kudu_storage.client.cluster.addresses import Address
 from kudu_storage.client.cluster.servers import Servers
 from kudu_storage.errors import AuthenticationRefused, NoSuchMethod, RpcError, TlsRequired

@@ -20,7 +20,7 @@ from kudu_servers.node.descriptions import describe_all
 from kudu_servers.node.directory import command, is_served, read_record
 from kudu_servers.node.settings import DEFAULT_NAME, Settings, check_name, checked_address, master_address, node_address
 from kudu_servers.node.status import NodeStatus, Quorum, Survey
-from kudu_storage.admin.single_server import CATALOG, CONSENSUS, SingleServer
+from kudu_storage.client.admin.single_server import CATALOG, CONSENSUS, SingleServer
 from kudu_storage.client.cluster.access import connection_options
 from kudu_storage.client.cluster.addresses import Address
 from kudu_storage.client.cluster.servers import MASTER, Servers

@@ -18,10 +18,10 @@ from kudu_servers.node.local_reads import LocalReplicas
 from kudu_servers.node.settings import Settings, master_address
 from kudu_servers.node.supervisor import Supervisor, claim, name_in
 from kudu_storage._native.base import threads_are_greenlets
-from kudu_storage.background.threads import sleep
 from kudu_storage.client.cluster.addresses import Address
+from kudu_storage.common.background.threads import sleep
+from kudu_storage.common.process.forks import process_lock, refuse_fork_without_hooks
 from kudu_storage.errors import InvalidArgument, TabletClosed
-from kudu_storage.process.forks import process_lock, refuse_fork_without_hooks
 
 _RECORD_POLL_S = 0.01
 

@@ -20,8 +20,8 @@ from kudu_storage.client.cluster.lookups import Lookup, TableKeys
 from kudu_storage.client.cluster.servers import TABLET_SERVER
 from kudu_storage.client.cluster.tablet_scan import BATCH_BYTES, COLUMN_PREDICATES, YOUR_WRITES, projection_of
 from kudu_storage.client.cluster.tablets import TabletServer
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import CorruptionError, InvalidArgument, KuduStorageError, LimitExceeded, RpcError
-from kudu_storage.protos import pb
 from kudu_storage.rpc.connection import Reply
 from kudu_storage.rpc.core.framing import Method
 from kudu_storage.schema.schema import Schema

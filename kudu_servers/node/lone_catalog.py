@@ -11,6 +11,7 @@ from kudu_servers.base.directories import is_formatted
 from kudu_servers.master.offline_catalog import create_catalog
 from kudu_servers.master.rules.entries import copy_of
 from kudu_servers.master.rules.rebuilding import Rebuilt, Reported, rebuild
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import Unsupported
 from kudu_storage.fs import Disk
 from kudu_storage.fs.blocks import BlockManager
@@ -23,10 +24,9 @@ from kudu_storage.fs.files.staged_directory import StagedDirectory
 from kudu_storage.fs.offline import stopped_server
 from kudu_storage.fs.roots import ServerRoots, server_roots
 from kudu_storage.fs.superblock import Superblock, read_superblock
-from kudu_storage.local_replica.lifecycle.recovery import schema_change_of
-from kudu_storage.local_replica.replicated import BlockCache
-from kudu_storage.protos import pb
-from kudu_storage.replay.recovered_rows import recover_rows
+from kudu_storage.tablet.bootstrap.recovered_rows import recover_rows
+from kudu_storage.tablet.replica.lifecycle.recovery import schema_change_of
+from kudu_storage.tablet.replica.replicated import BlockCache
 from kudu_storage.tablet.stores.metadata import apply_schema_change
 from kudu_storage.tablet.stores.superblock_extras import extras_of
 from kudu_storage.wal.missing_log import has_segments

@@ -14,7 +14,6 @@ from kudu_servers.node.home import Home
 from kudu_servers.node.settings import MEMORY_BYTES, Settings
 from kudu_servers.node.status import NodeStatus
 from kudu_servers.node.tables import AsyncNodeClient, AsyncNodeTable, NodeClient, NodeTable
-from kudu_storage.background.blocking import to_the_end
 from kudu_storage.client import aio
 from kudu_storage.client.base_client import BaseClient
 from kudu_storage.client.client import Client
@@ -23,12 +22,13 @@ from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.tables import TableInfo
 from kudu_storage.client.partitioning import Partitioning
 from kudu_storage.common.arguments import directory, seconds
+from kudu_storage.common.background.blocking import to_the_end
+from kudu_storage.common.process.forks import process_lock
 from kudu_storage.common.times import Duration
 from kudu_storage.errors import InvalidArgument, KuduNotFound, Unsupported
 from kudu_storage.fs.files.kinds import ADOPTION
 from kudu_storage.fs.files.layout import INSTANCE
 from kudu_storage.fs.files.presence import exists
-from kudu_storage.process.forks import process_lock
 from kudu_storage.rpc.certificate_files import Tls
 from kudu_storage.schema.comparison import check_version_column, wanted_schema
 from kudu_storage.schema.schema import Schema

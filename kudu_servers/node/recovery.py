@@ -13,7 +13,7 @@ from kudu_servers.master.group import host_port, placeholder_of
 from kudu_servers.node.group import Group
 from kudu_servers.node.settings import master_address
 from kudu_servers.node.status import Survey
-from kudu_storage.admin.single_server import CATALOG, CONSENSUS
+from kudu_storage.client.admin.single_server import CATALOG, CONSENSUS
 from kudu_storage.errors import ClusterError, Timeout
 
 _RECOVERY_S: Final = 60.0

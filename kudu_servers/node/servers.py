@@ -31,11 +31,12 @@ from kudu_servers.node.lone_catalog import rebuild_catalog
 from kudu_servers.node.replication import Replication
 from kudu_servers.node.settings import Settings
 from kudu_servers.tserver.server import TabletServer
-from kudu_storage.background.blocking import in_thread
-from kudu_storage.background.tasks import start_task
 from kudu_storage.client.cluster.access import connection_options
 from kudu_storage.client.cluster.servers import Servers
+from kudu_storage.common.background.blocking import in_thread
+from kudu_storage.common.background.tasks import start_task
 from kudu_storage.common.backoff import doubled_s
+from kudu_storage.common.protos import pb
 from kudu_storage.common.shell import command
 from kudu_storage.errors import InvalidArgument, KuduStorageError
 from kudu_storage.fs import Disk
@@ -44,7 +45,6 @@ from kudu_storage.fs.file_system import contents, server_instance
 from kudu_storage.fs.files.layout import NODE_MASTER, NODE_TSERVER, TABLET_META
 from kudu_storage.fs.roots import ServerRoots, server_roots
 from kudu_storage.fs.set_aside import set_aside
-from kudu_storage.protos import pb
 
 _TICK_S: Final = 0.2
 _PAUSE_S_MIN, _PAUSE_S_MAX = 0.05, 2.0

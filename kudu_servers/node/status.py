@@ -6,7 +6,7 @@ from functools import cached_property
 from kudu_servers.node.descriptions import Description, Distrust, Replica
 from kudu_servers.node.directory import command
 from kudu_servers.node.settings import node_address
-from kudu_storage.admin.single_server import CATALOG
+from kudu_storage.client.admin.single_server import CATALOG
 from kudu_storage.common.majority import majority_size
 
 

@@ -17,10 +17,10 @@ from kudu_servers.node.directory import NodeLock, Record, read_arguments, read_r
 from kudu_servers.node.local_reads import LocalReplicas
 from kudu_servers.node.servers import NodeServers
 from kudu_servers.node.settings import DEFAULT_NAME, Settings
-from kudu_storage.background.lasting_executor import LastingExecutor
+from kudu_storage.common.background.lasting_executor import LastingExecutor
+from kudu_storage.common.process.parent_sockets import own_socket
+from kudu_storage.common.process.process_end import Finalizer
 from kudu_storage.errors import InvalidArgument, KuduStorageError, NoSpace
-from kudu_storage.process.parent_sockets import own_socket
-from kudu_storage.process.process_end import Finalizer
 
 _EXECUTOR_THREADS: Final = 16       # They wait for disks, however few cores there are.
 _POLL_S: Final = 0.05

@@ -6,7 +6,6 @@ from typing import Any, Final, Self
 
 from kudu_servers.node.home import Home
 from kudu_servers.node.local_reads import MISS, LocalReader
-from kudu_storage.background.blocking import in_thread
 from kudu_storage.client import aio
 from kudu_storage.client.base_client import BaseClient
 from kudu_storage.client.client import Client, Table
@@ -17,6 +16,7 @@ from kudu_storage.client.cluster.tables import TableInfo
 from kudu_storage.client.open_table import OpenTable
 from kudu_storage.client.settings import ClientSettings
 from kudu_storage.common.arguments import values_in
+from kudu_storage.common.background.blocking import in_thread
 from kudu_storage.common.times import Duration
 from kudu_storage.table.key_ranges import WantedRange
 from kudu_storage.table.methods import At

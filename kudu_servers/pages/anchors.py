@@ -10,8 +10,8 @@ from typing import Final
 from kudu_servers.pages.replica_view import ReplicaView
 from kudu_servers.pages.site import Row, paced
 from kudu_storage.fs.files.layout import segment_name
-from kudu_storage.local_replica.replicated.log_retention import PEERS_OWNER, REPLACED_OWNER, SCHEMA_OWNER
-from kudu_storage.local_replica.replicated.store import ReplicaStore
+from kudu_storage.tablet.replica.replicated.log_retention import PEERS_OWNER, REPLACED_OWNER, SCHEMA_OWNER
+from kudu_storage.tablet.replica.replicated.store import ReplicaStore
 from kudu_storage.tablet.stores.rows import IN_FLIGHT_OWNER
 from kudu_storage.wal.anchors import AnchorInfo
 from kudu_storage.wal.log import Log

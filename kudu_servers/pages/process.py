@@ -17,8 +17,8 @@ from kudu_servers.pages.metrics import Entity, summary
 from kudu_servers.pages.site import Page, Query, Row, Sections, Site, paced
 from kudu_storage._native.base import Durations
 from kudu_storage.common.certificate_expiry import expiry_warning
+from kudu_storage.common.protos import enum_name
 from kudu_storage.fs.files.space import disk_space
-from kudu_storage.protos import enum_name
 from kudu_storage.rpc.call_log import SLOW_CALLS_MAX, CallRecord
 from kudu_storage.rpc.server import ServerConnection
 

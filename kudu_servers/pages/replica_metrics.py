@@ -15,7 +15,7 @@ from kudu_servers.pages.site import Query, Row, paced
 from kudu_servers.tablet_replica.replicated import ReplicatedTablet
 from kudu_storage._native.base import Durations
 from kudu_storage.errors import InvalidArgument, KuduStorageError
-from kudu_storage.local_replica.replicated import BlockCache
+from kudu_storage.tablet.replica.replicated import BlockCache
 
 
 class ReplicaMetrics:

@@ -13,10 +13,10 @@ from kudu_servers.pages.schemas import column_rows, key_text, partition_text
 from kudu_servers.pages.site import Page, Query, Row, Sections, Site, id_in, paced
 from kudu_servers.tablet_manager.manager import TabletManager
 from kudu_storage.errors import KuduStorageError, NotFound
-from kudu_storage.local_replica.lifecycle.maintained import MaintainedTablet
-from kudu_storage.local_replica.replicated.store import ReplicaStore
 from kudu_storage.tablet.maintenance.facts import MemoryFacts
 from kudu_storage.tablet.maintenance.policies import possible_actions
+from kudu_storage.tablet.replica.lifecycle.maintained import MaintainedTablet
+from kudu_storage.tablet.replica.replicated.store import ReplicaStore
 
 
 class ReplicaPages:

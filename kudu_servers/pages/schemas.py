@@ -3,8 +3,8 @@ from functools import partial
 from typing import Any
 
 from kudu_servers.pages.site import Row, Site, paced
+from kudu_storage.common.protos import enum_name
 from kudu_storage.errors import KuduStorageError
-from kudu_storage.protos import enum_name
 from kudu_storage.schema.cell_text import debug_text, row_text, type_name
 from kudu_storage.schema.keys import decode_key
 from kudu_storage.schema.partition import Partition, PartitionSchema

@@ -16,7 +16,7 @@ from kudu_servers.pages.replica_view import ReplicaView
 from kudu_servers.pages.site import Site, paced
 from kudu_storage._native.base import Durations
 from kudu_storage.fs.files.space import disk_space
-from kudu_storage.local_replica.replicated import MeteredBlockCache, bytes_read
+from kudu_storage.tablet.replica.replicated import MeteredBlockCache, bytes_read
 
 
 def server_entity(site: Site, entity_id: str, cache: MeteredBlockCache, more: Mapping[str, Value]) -> KuduEntity:

@@ -12,7 +12,7 @@ import secrets
 from typing import Final
 
 from kudu_servers.security.certificates import CA_NAME, LIFE_S_MAX, CertificateAuthority
-from kudu_storage.protos import pb
+from kudu_storage.common.protos import pb
 from kudu_storage.rpc.negotiation.certificates import validity_of
 
 # Java's PKIX validator accepts five intermediate certificates by default.

@@ -4,7 +4,7 @@ from typing import Final
 from google.protobuf.message import DecodeError
 
 from consensus.transport.extras import bytes_of, put_bytes
-from kudu_storage.protos import pb
+from kudu_storage.common.protos import pb
 
 _CLUSTER_CA_FIELD: Final = 2020     # ClusterCaPB, in a heartbeat and in its response
 

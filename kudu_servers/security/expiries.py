@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from kudu_storage.common.certificate_expiry import expiry_warning
-from kudu_storage.protos import pb
+from kudu_storage.common.protos import pb
 from kudu_storage.rpc.negotiation.certificates import validity_of
 
 CLUSTER_CA: Final = "ipki_ca"

@@ -21,8 +21,8 @@ from kudu_servers.security.expiries import CLUSTER_CA, Expiries
 from kudu_servers.security.member_certificate import MemberCertificate
 from kudu_servers.security.options import SecurityOptions
 from kudu_servers.security.secrets import read_file
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import BadFormat, Unsupported
-from kudu_storage.protos import pb
 from kudu_storage.rpc.certificate_files import MEMBER
 from kudu_storage.rpc.negotiation import Credentials, EncryptionPolicy, Identity, Keytab, ServerTerms
 from kudu_storage.rpc.negotiation.certificates import issuers_of

@@ -6,8 +6,8 @@ import stat
 from typing import Final
 
 from kudu_storage.common.limits import MIB
+from kudu_storage.common.process.child_output import CommandFailed, output_of
 from kudu_storage.errors import InvalidArgument
-from kudu_storage.process.child_output import CommandFailed, output_of
 
 FILE_BYTES_MAX: Final = 1 * MIB
 _COMMAND_S: Final = 60.0

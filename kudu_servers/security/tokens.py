@@ -20,8 +20,8 @@ from cryptography.hazmat.primitives.hashes import SHA256
 from google.protobuf.message import DecodeError
 
 from kudu_servers.security import keys
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import AuthenticationRefused
-from kudu_storage.protos import pb
 from kudu_storage.rpc.core.codes import RpcCode
 
 _VERIFIED_KEPT: Final = 4096    # a client shows the same token with each write

@@ -9,7 +9,7 @@
     local     copies from one stopped server's directories into another's
     copier    runs the copies that others request (StartTabletCopy)
 
-kudu_storage.rpc owns the sockets, and kudu_storage.local_replica.copy the files. Public names are imported on first
+kudu_storage.rpc owns the sockets, and kudu_storage.tablet.replica.copy the files. Public names are imported on first
 use, because the command's help needs none of them.
 """
 lazy from kudu_servers.tablet_copy.client import CopyOptions, CopyProgress, CopyReport, copy_tablet

@@ -23,10 +23,11 @@ from kudu_servers.tablet_copy.ports import Target
 from kudu_servers.tablet_copy.remote import Begun, Patience, RemoteSource
 from kudu_servers.tablet_copy.throttler import Throttler
 from kudu_servers.tablet_copy.wire import PIECE_BYTES_MAX, FileChunk
-from kudu_storage.background.blocking import in_thread, wrap_future
-from kudu_storage.background.lasting_executor import LastingExecutor
-from kudu_storage.background.tasks import shielded, start_task
+from kudu_storage.common.background.blocking import in_thread, wrap_future
+from kudu_storage.common.background.lasting_executor import LastingExecutor
+from kudu_storage.common.background.tasks import shielded, start_task
 from kudu_storage.common.limits import MIB, PB_RECORD_BYTES_MAX
+from kudu_storage.common.protos import pb
 from kudu_storage.common.tablet_files import SUPERBLOCK, FileId, FileKind, block, segment
 from kudu_storage.errors import CopyRefused, CopySessionLost, InvalidArgument
 from kudu_storage.fs import Disk
@@ -34,10 +35,9 @@ from kudu_storage.fs.block_references import live_references
 from kudu_storage.fs.files.pb_container import parse_container
 from kudu_storage.fs.roots import ServerRoots
 from kudu_storage.fs.superblock import TYPE
-from kudu_storage.local_replica.copy.copied_files import CopiedFiles
-from kudu_storage.protos import pb
 from kudu_storage.rpc.certificate_files import Tls, check_tls
 from kudu_storage.rpc.options import ConnectionOptions
+from kudu_storage.tablet.replica.copy.copied_files import CopiedFiles
 
 _log = logging.getLogger(__name__)
 

@@ -14,11 +14,11 @@ from consensus.transport.codes import CopyDenial
 from consensus.transport.ports import CopyRequest
 from kudu_servers.tablet_copy.client import CopyOptions, CopyReport, DiskThread, TabletCopy
 from kudu_servers.tablet_copy.remote import RemoteSource
-from kudu_storage.background.tasks import shielded, start_task
+from kudu_storage.common.background.tasks import shielded, start_task
 from kudu_storage.errors import DirectoryLocked, InvalidArgument, KuduStorageError, ReplicaNewer, ReplicaPresent
 from kudu_storage.fs.files.layout import is_tablet_id
 from kudu_storage.fs.roots import ServerRoots
-from kudu_storage.local_replica.copy.copied_files import CopiedFiles
+from kudu_storage.tablet.replica.copy.copied_files import CopiedFiles
 
 _log = logging.getLogger(__name__)
 OnEnd = Callable[[str, "CopyReport | KuduStorageError"], None]

@@ -1,12 +1,12 @@
-"""The protocols through which a tablet copy uses the disk. kudu_storage.local_replica.copy implements them.
+"""The protocols through which a tablet copy uses the disk. kudu_storage.tablet.replica.copy implements them.
 
 All methods may block on the disk, so they are called in an executor.
 """
 from collections.abc import Sequence
 from typing import Protocol
 
+from kudu_storage.common.protos import pb
 from kudu_storage.common.tablet_files import FileId
-from kudu_storage.protos import pb
 
 
 class Readable(Protocol):

@@ -23,6 +23,7 @@ from kudu_servers.tablet_copy.wire import (
     offers_results,
 )
 from kudu_storage.common.backoff import doubled_s
+from kudu_storage.common.protos import pb
 from kudu_storage.common.tablet_files import FileId
 from kudu_storage.errors import (
     AuthenticationRefused,
@@ -33,7 +34,6 @@ from kudu_storage.errors import (
     RpcError,
     TlsRequired,
 )
-from kudu_storage.protos import pb
 from kudu_storage.rpc.channel import Channel
 from kudu_storage.rpc.options import ConnectionOptions
 from kudu_storage.rpc.proxy import CallOptions, Proxy, typed_method

@@ -32,12 +32,12 @@ from kudu_servers.tablet_copy.wire import (
     piece_bytes,
     refusal,
 )
-from kudu_storage.background.blocking import in_thread
-from kudu_storage.background.tasks import shielded
+from kudu_storage.common.background.blocking import in_thread
+from kudu_storage.common.background.tasks import shielded
 from kudu_storage.common.limits import MIB
+from kudu_storage.common.protos import pb
 from kudu_storage.common.tablet_files import WRITE_RESULTS, FileId
 from kudu_storage.errors import CorruptionError, InvalidArgument, KuduStorageError, NotFound
-from kudu_storage.protos import pb
 from kudu_storage.rpc.core.codes import RpcCode
 from kudu_storage.rpc.proxy import typed_method
 from kudu_storage.rpc.services import Answer, CallRefused, Handler, Request, Service, parse_message

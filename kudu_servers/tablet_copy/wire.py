@@ -12,9 +12,9 @@ from google.protobuf.message import DecodeError
 
 from kudu_storage._native.base import crc32c, field_prefix, varint_field
 from kudu_storage.common.limits import MIB
+from kudu_storage.common.protos import pb
 from kudu_storage.common.tablet_files import SUPERBLOCK, FileId, FileKind, block, segment
 from kudu_storage.errors import BadFrame, CopyRefused, CopySessionLost, KuduStorageError, RemoteError
-from kudu_storage.protos import pb
 from kudu_storage.rpc.core.codes import RpcCode
 from kudu_storage.rpc.services import CallRefused
 

@@ -17,12 +17,12 @@ from consensus.transport.peers import Peers
 from consensus.transport.wire import parse
 from kudu_servers.base.health import CHECK_HEALTH, call_peer
 from kudu_servers.tablet_replica.replicated import ReplicatedTablet
-from kudu_storage.background.blocking import in_thread
-from kudu_storage.background.tasks import start_task
+from kudu_storage.common.background.blocking import in_thread
+from kudu_storage.common.background.tasks import start_task
 from kudu_storage.common.backoff import doubled_s
 from kudu_storage.common.majority import is_majority
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import CorruptionError, KuduStorageError, RpcError
-from kudu_storage.protos import pb
 
 _TIMEOUT_S: Final = 3.0
 _FIRST_DELAY_S: Final = 1.0

@@ -15,13 +15,13 @@ from consensus.transport.peers import Peers
 from consensus.transport.wire import parse
 from kudu_servers.base.health import CHECK_HEALTH, call_peer
 from kudu_servers.tablet_replica.replicated import ReplicatedTablet
-from kudu_storage.background.blocking import in_thread
-from kudu_storage.background.tasks import start_task
+from kudu_storage.common.background.blocking import in_thread
+from kudu_storage.common.background.tasks import start_task
 from kudu_storage.common.majority import is_majority
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import BadFrame, KuduStorageError, RemoteError, RpcError
-from kudu_storage.local_replica.copy.log_end import LogEnd, Operation
-from kudu_storage.protos import pb
 from kudu_storage.rpc.core.codes import RpcCode
+from kudu_storage.tablet.replica.copy.log_end import LogEnd, Operation
 
 _TIMEOUT_S: Final = 2.0
 _PAUSES_S: Final = (0.0, 0.2, 1.0)      # before each attempt; the peers may still be applying the eviction

@@ -19,6 +19,7 @@ from typing import Any, Final
 from kudu_servers.tablet_manager.backoff import is_transient
 from kudu_storage.common.disk_errors import disk_errors
 from kudu_storage.common.opid import OpId
+from kudu_storage.common.protos import pb
 from kudu_storage.common.shortages import is_shortage
 from kudu_storage.errors import BadFormat, CorruptionError, InvalidArgument, KuduStorageError, NotFound, ReplicaPresent
 from kudu_storage.fs import Disk
@@ -44,12 +45,11 @@ from kudu_storage.fs.set_aside import (
     tablets_set_aside,
 )
 from kudu_storage.fs.superblock import COPYING, READY, write_superblock
-from kudu_storage.local_replica.copy.copied_files import remove_log
-from kudu_storage.local_replica.copy.journal import CopyJournal
-from kudu_storage.local_replica.copy.log_end import LogEnd, end_of_closed_log, read_log_end
-from kudu_storage.local_replica.copy.rules import DELETED, TOMBSTONED, consensus_metadata, emptied, state_of
-from kudu_storage.local_replica.copy.salvage import salvage
-from kudu_storage.protos import pb
+from kudu_storage.tablet.replica.copy.copied_files import remove_log
+from kudu_storage.tablet.replica.copy.journal import CopyJournal
+from kudu_storage.tablet.replica.copy.log_end import LogEnd, end_of_closed_log, read_log_end
+from kudu_storage.tablet.replica.copy.rules import DELETED, TOMBSTONED, consensus_metadata, emptied, state_of
+from kudu_storage.tablet.replica.copy.salvage import salvage
 from kudu_storage.wal.fill.acknowledged import last_acknowledged
 from kudu_storage.wal.loss_record import read_losses, record_losses
 

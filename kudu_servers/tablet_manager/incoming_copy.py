@@ -17,15 +17,15 @@ from kudu_servers.tablet_copy.client import CopyOptions, CopyProgress, DiskThrea
 from kudu_servers.tablet_copy.remote import Begun, RemoteSource
 from kudu_servers.tablet_manager.replica import Host, ManagedReplica, State
 from kudu_storage.common.limits import MIB
+from kudu_storage.common.protos import pb
 from kudu_storage.common.shortages import is_shortage
 from kudu_storage.common.tablet_files import WRITE_RESULTS
 from kudu_storage.errors import CopyRefused, KuduStorageError, RpcError
 from kudu_storage.fs.files.layout import WALS
 from kudu_storage.fs.superblock import READY
-from kudu_storage.local_replica.copy.copied_files import CopiedFiles
-from kudu_storage.local_replica.copy.rules import TOMBSTONED
-from kudu_storage.local_replica.replicated.results_file import write_results
-from kudu_storage.protos import pb
+from kudu_storage.tablet.replica.copy.copied_files import CopiedFiles
+from kudu_storage.tablet.replica.copy.rules import TOMBSTONED
+from kudu_storage.tablet.replica.replicated.results_file import write_results
 
 _log = logging.getLogger(__name__)
 

@@ -33,8 +33,9 @@ from kudu_servers.tablet_manager.quiescing import quiesce_replicas
 from kudu_servers.tablet_manager.replica import Host, ManagedReplica, State
 from kudu_servers.tablet_manager.set_aside import SetAside
 from kudu_servers.tablet_replica.replicated import ReplicatedTablet
-from kudu_storage.background.tasks import shielded, start_task
+from kudu_storage.common.background.tasks import shielded, start_task
 from kudu_storage.common.opid import OpId
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import (
     InvalidArgument,
     KuduStorageError,
@@ -45,9 +46,8 @@ from kudu_storage.errors import (
     TabletFailed,
 )
 from kudu_storage.fs.superblock import READY
-from kudu_storage.local_replica.copy.rules import DELETED, TOMBSTONED
-from kudu_storage.local_replica.replicated.losses import is_log_corrupt
-from kudu_storage.protos import pb
+from kudu_storage.tablet.replica.copy.rules import DELETED, TOMBSTONED
+from kudu_storage.tablet.replica.replicated.losses import is_log_corrupt
 
 # The most concurrent creations, so that the first tablets of a burst run while the last ones wait.
 CREATIONS_MAX: Final = 4

@@ -6,15 +6,15 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from kudu_servers.tablet_manager.files import ReplicaFiles
-from kudu_storage.admin.patterns import name_filter
+from kudu_storage.client.admin.patterns import name_filter
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import CorruptionError, NotFound
 from kudu_storage.fs.files.pb_container import as_text
 from kudu_storage.fs.roots import ServerRoots
 from kudu_storage.fs.superblock import READY
-from kudu_storage.local_replica.copy.last_logged import last_logged_op_id
-from kudu_storage.local_replica.copy.rules import DELETED, TOMBSTONED
-from kudu_storage.local_replica.replicated.losses import has_peers, is_log_corrupt
+from kudu_storage.tablet.replica.copy.last_logged import last_logged_op_id
+from kudu_storage.tablet.replica.copy.rules import DELETED, TOMBSTONED
+from kudu_storage.tablet.replica.replicated.losses import has_peers, is_log_corrupt
 from kudu_storage.wal.fill.torn_tail import torn_tail
 
 _ONLY_CLEAN = "--clean_unsafe, to delete the replica without leaving a tombstone"

@@ -14,8 +14,8 @@ from kudu_servers.base.health import call_peer
 from kudu_servers.tablet_replica.replicated import ReplicatedTablet
 from kudu_servers.tablet_replica.shared import Shared
 from kudu_storage.common.opid import MINIMUM_OPID, OpId
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import BadFrame, RpcError
-from kudu_storage.protos import pb
 from kudu_storage.rpc.core.framing import Method
 
 _GET_LAST: Final = Method(CONSENSUS, "GetLastOpId")

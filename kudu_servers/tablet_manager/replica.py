@@ -31,15 +31,15 @@ from kudu_servers.tablet_manager.tombstone import Tombstone
 from kudu_servers.tablet_replica.bootstrap import open_tablet
 from kudu_servers.tablet_replica.replicated import ReplicatedTablet
 from kudu_servers.tablet_replica.shared import Shared
-from kudu_storage.background.blocking import in_thread
-from kudu_storage.background.tasks import shielded, start_task
+from kudu_storage.common.background.blocking import in_thread
+from kudu_storage.common.background.tasks import shielded, start_task
 from kudu_storage.common.limits import MIB
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import KuduStorageError, NoSpace
 from kudu_storage.fs.files import verdict
 from kudu_storage.fs.superblock import READY
-from kudu_storage.local_replica.copy.rules import TOMBSTONED
-from kudu_storage.local_replica.replicated.losses import LOSSES, Adviser, has_peers, is_log_corrupt
+from kudu_storage.tablet.replica.copy.rules import TOMBSTONED
+from kudu_storage.tablet.replica.replicated.losses import LOSSES, Adviser, has_peers, is_log_corrupt
 
 # Bytes that a follower may still append on a nearly full disk: enough for writes in flight and schema changes.
 _ALLOWANCE_BYTES: Final = MIB

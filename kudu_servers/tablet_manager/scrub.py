@@ -6,8 +6,8 @@ import weakref
 from kudu_servers.tablet_manager.corruption import CorruptReplicas
 from kudu_servers.tablet_replica.replicated import ReplicatedTablet
 from kudu_storage.errors import KuduStorageError
-from kudu_storage.local_replica.replicated.losses import LOSSES
-from kudu_storage.scrub.tablets import tablet_listing
+from kudu_storage.tablet.replica.replicated.losses import LOSSES
+from kudu_storage.tablet.scrub.tablets import tablet_listing
 from kudu_storage.wal.scrub.store_scrub import Scrubber, start_scrub
 from kudu_storage.wal.scrub_options import ScrubOptions
 

@@ -18,11 +18,11 @@ from consensus.raft.configuration import Config
 from consensus.transport.configs import config_from
 from kudu_servers.tablet_manager.eviction import Verdict, compare
 from kudu_servers.tablet_manager.replica import Host, ManagedReplica
-from kudu_storage.background.tasks import start_task
+from kudu_storage.common.background.tasks import start_task
 from kudu_storage.common.backoff import doubled_s
 from kudu_storage.errors import BadFrame, KuduStorageError, NoSpace
 from kudu_storage.fs.superblock import READY
-from kudu_storage.local_replica.copy.log_end import LogEnd
+from kudu_storage.tablet.replica.copy.log_end import LogEnd
 
 _FIRST_DELAY_S: Final = 1.0
 _DELAY_MAX_S: Final = 60.0

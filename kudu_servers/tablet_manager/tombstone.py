@@ -25,14 +25,14 @@ from consensus.transport.ports import TabletCopier
 from consensus.transport.routes import Route
 from consensus.transport.wire import encode_vote_response
 from kudu_storage._native.base import HybridClock
-from kudu_storage.background.blocking import in_thread
-from kudu_storage.background.tasks import start_task
+from kudu_storage.common.background.blocking import in_thread
+from kudu_storage.common.background.tasks import start_task
 from kudu_storage.common.opid import MINIMUM_OPID, OpId
+from kudu_storage.common.protos import pb
 from kudu_storage.common.shortages import is_shortage
 from kudu_storage.errors import KuduStorageError
 from kudu_storage.fs import Disk
 from kudu_storage.fs.consensus_metadata import read_consensus_metadata
-from kudu_storage.protos import pb
 
 _log = logging.getLogger(__name__)
 

@@ -12,11 +12,11 @@ from kudu_servers.tablet_replica.machine import Host
 from kudu_servers.tablet_replica.replicated import ReplicatedTablet
 from kudu_servers.tablet_replica.shared import Shared
 from kudu_storage._native.base import Durations, HybridClock
-from kudu_storage.local_replica.replicated import Proposal
-from kudu_storage.local_replica.replicated.admission import Admission
-from kudu_storage.local_replica.replicated.log_applier import LogApplier
-from kudu_storage.local_replica.replicated.store import ReplicaStore
 from kudu_storage.rpc.services import Later, Request, Trace
+from kudu_storage.tablet.replica.replicated import Proposal
+from kudu_storage.tablet.replica.replicated.admission import Admission
+from kudu_storage.tablet.replica.replicated.log_applier import LogApplier
+from kudu_storage.tablet.replica.replicated.store import ReplicaStore
 
 # -- _clean_time.pyx ---------------------------------------------------------------------------------------------------
 class CleanTimeBase:

@@ -18,7 +18,7 @@ from consensus.transport.codes import TabletRefusal
 from kudu_servers.tablet_replica import responses
 from kudu_servers.tablet_replica.memory_gate import LARGE_WRITE_BYTES
 from kudu_storage.errors import BadFormat, KuduStorageError, ProposalsFull
-from kudu_storage.local_replica.replicated import STALE, Proposal, append_proposals, request_key
+from kudu_storage.tablet.replica.replicated import STALE, Proposal, append_proposals, request_key
 from kudu_storage.rpc.services import LATER, CallRefused
 
 include "_clean_time.pyx"

@@ -8,7 +8,7 @@ from consensus.raft.state import Recovered
 from kudu_servers.tablet_replica.shared import Shared
 from kudu_storage.common.opid import MINIMUM_OPID, OpId
 from kudu_storage.errors import MissingOperations
-from kudu_storage.local_replica.replicated.store import ReplicaStore
+from kudu_storage.tablet.replica.replicated.store import ReplicaStore
 
 
 @dataclass(frozen=True, slots=True)

@@ -29,8 +29,8 @@ from consensus.transport.peers import Peers
 from consensus.transport.ports import Driven
 from consensus.transport.service import ConsensusService
 from consensus.transport.wire import caller_of, parse
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import BadFrame, RpcError
-from kudu_storage.protos import pb
 from kudu_storage.rpc.connection import OnDone, Reply
 from kudu_storage.rpc.core.codes import RpcCode
 from kudu_storage.rpc.core.framing import Method

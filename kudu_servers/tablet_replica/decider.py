@@ -24,15 +24,15 @@ from consensus.transport.codes import TabletRefusal
 from kudu_servers.tablet_replica import responses
 from kudu_servers.tablet_replica._native import ProposerBase
 from kudu_servers.tablet_replica.shared import Shared
-from kudu_storage.background.tasks import shielded
+from kudu_storage.common.background.tasks import shielded
 from kudu_storage.common.limits import KIB, MIB
 from kudu_storage.common.shortages import is_shortage
 from kudu_storage.errors import BadFormat, InvalidArgument, LimitExceeded
-from kudu_storage.local_replica.replicated import Projection, Proposal
-from kudu_storage.local_replica.replicated.admission import Admission
-from kudu_storage.local_replica.replicated.store import ReplicaStore
 from kudu_storage.table.conditions import Conditions, ExpectedRows, expected_rows_in
 from kudu_storage.table.wire_conditions import parse_conditions, parse_expected_rows, verdicts_field
+from kudu_storage.tablet.replica.replicated import Projection, Proposal
+from kudu_storage.tablet.replica.replicated.admission import Admission
+from kudu_storage.tablet.replica.replicated.store import ReplicaStore
 from kudu_storage.tablet.stores.rows import TabletRows
 from kudu_storage.tablet.writes.resolver import KeptRows, Resolver
 

@@ -15,10 +15,10 @@ from consensus.member.member import Member
 from kudu_servers.tablet_replica._native import MachineBase, Stages
 from kudu_servers.tablet_replica.clean_time import CleanTime
 from kudu_servers.tablet_replica.shared import Shared
-from kudu_storage.background.tasks import shielded
+from kudu_storage.common.background.tasks import shielded
 from kudu_storage.common.opid import OpId
-from kudu_storage.local_replica.replicated import Applied
-from kudu_storage.local_replica.replicated.store import ReplicaStore
+from kudu_storage.tablet.replica.replicated import Applied
+from kudu_storage.tablet.replica.replicated.store import ReplicaStore
 from kudu_storage.tablet.writes.sole_leader import REPORT_EVERY_BYTES
 
 # How often a follower checks whether a flush has freed memory.

@@ -8,10 +8,10 @@ from typing import Final
 from kudu_storage._native.base import Durations
 from kudu_storage.common.hybrid_time import from_micros
 from kudu_storage.errors import CorruptionError, KuduStorageError, LogPoisoned, NoSpace, NoSuchBlock
-from kudu_storage.local_replica.lifecycle.maintained import MaintainedTablet
-from kudu_storage.local_replica.replicated.store import ReplicaStore
 from kudu_storage.tablet.maintenance.facts import TabletFacts
 from kudu_storage.tablet.maintenance.policies import Action
+from kudu_storage.tablet.replica.lifecycle.maintained import MaintainedTablet
+from kudu_storage.tablet.replica.replicated.store import ReplicaStore
 from kudu_storage.tablet.scheduler import Scheduler
 
 # Errors that a retry would only repeat.

@@ -18,14 +18,14 @@ from kudu_servers.tablet_replica import responses
 from kudu_servers.tablet_replica._native import ProposerBase
 from kudu_servers.tablet_replica.decider import Decider
 from kudu_servers.tablet_replica.shared import Shared
-from kudu_storage.background.tasks import shielded
+from kudu_storage.common.background.tasks import shielded
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import KuduStorageError
-from kudu_storage.local_replica.replicated import Proposal
-from kudu_storage.local_replica.replicated.admission import Admission, why_not_altered
-from kudu_storage.local_replica.replicated.store import ReplicaStore
 from kudu_storage.rpc.services import Request, Trace
 from kudu_storage.table.conditions import version_column_id, version_column_name
+from kudu_storage.tablet.replica.replicated import Proposal
+from kudu_storage.tablet.replica.replicated.admission import Admission, why_not_altered
+from kudu_storage.tablet.replica.replicated.store import ReplicaStore
 from kudu_storage.tablet.stores.metadata import SchemaChange
 
 # The most bytes of writes that may wait. Further writes are rejected with a retriable error.

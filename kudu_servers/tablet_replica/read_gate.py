@@ -19,7 +19,7 @@ from consensus.raft.state import State
 from kudu_servers.tablet_replica.machine import TabletMachine
 from kudu_servers.tablet_replica.shared import Shared
 from kudu_storage.common.hybrid_time import from_micros
-from kudu_storage.local_replica.replicated.store import ReplicaStore
+from kudu_storage.tablet.replica.replicated.store import ReplicaStore
 
 _CATCH_UP_ELECTION_TIMEOUTS: Final = 3
 

@@ -40,14 +40,14 @@ from kudu_servers.tablet_replica.shared import Shared
 from kudu_servers.tablet_replica.slow_log import SlowLog, SyncLatency
 from kudu_servers.tablet_replica.transport import TabletTransport
 from kudu_storage._native.base import Durations
-from kudu_storage.background.blocking import in_thread
-from kudu_storage.background.tasks import shielded, start_task
+from kudu_storage.common.background.blocking import in_thread
+from kudu_storage.common.background.tasks import shielded, start_task
 from kudu_storage.common.hybrid_time import to_micros
 from kudu_storage.common.limits import START_PATIENCE_S
 from kudu_storage.common.opid import OpId
+from kudu_storage.common.process.tracebacks import drop_tracebacks
 from kudu_storage.errors import InvalidArgument, KuduStorageError
-from kudu_storage.local_replica.copy.held_files import HeldFiles
-from kudu_storage.process.tracebacks import drop_tracebacks
+from kudu_storage.tablet.replica.copy.held_files import HeldFiles
 from kudu_storage.tablet.stores.schema_caches import clear_schema_caches
 
 _log = logging.getLogger(__name__)

@@ -7,12 +7,12 @@ from typing import Final
 from consensus.transport.codes import AppStatus, TabletError, TabletRefusal
 from kudu_storage._native.base import system_us
 from kudu_storage.common.hybrid_time import AHEAD_US_MAX, to_micros
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import InvalidArgument, NotLeader, ProposalsFull, ReplicaClosed, Timeout
-from kudu_storage.local_replica.replicated import timestamp_of
-from kudu_storage.local_replica.replicated.admission import Unfit
-from kudu_storage.protos import pb
 from kudu_storage.rpc.core.codes import RpcCode
 from kudu_storage.rpc.services import CallRefused, Request
+from kudu_storage.tablet.replica.replicated import timestamp_of
+from kudu_storage.tablet.replica.replicated.admission import Unfit
 
 _UNKNOWN, _MISMATCHED = TabletError.UNKNOWN_ERROR, TabletError.MISMATCHED_SCHEMA
 # Other kinds are MISMATCHED_SCHEMA with INVALID_ARGUMENT.

@@ -12,11 +12,11 @@ from kudu_servers.tablet_replica.memory_gate import MemoryGate
 from kudu_servers.tablet_replica.slow_log import SyncLatency
 from kudu_storage._native.base import HybridClock
 from kudu_storage._native.wal import LogCaches
-from kudu_storage.background.loop_pool import LoopPool
+from kudu_storage.common.background.loop_pool import LoopPool
 from kudu_storage.common.limits import MIB, RPC_FRAME_BYTES_MAX
 from kudu_storage.fs import Disk
 from kudu_storage.fs.roots import ServerRoots
-from kudu_storage.local_replica.replicated import MeteredBlockCache
+from kudu_storage.tablet.replica.replicated import MeteredBlockCache
 from kudu_storage.tablet.scheduler import Scheduler
 from kudu_storage.tablet.stores.history import HISTORY_SECONDS_DEFAULT
 from kudu_storage.tablet.stores.limits import RowLimits

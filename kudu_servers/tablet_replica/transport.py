@@ -18,8 +18,8 @@ from consensus.transport.service import SERVICE
 from consensus.transport.wire import parse
 from kudu_servers.tablet_replica.coalesced_heartbeats import Heartbeats
 from kudu_storage.common.opid import OpId
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import BadFrame, RpcError
-from kudu_storage.protos import pb
 from kudu_storage.rpc.connection import Reply
 from kudu_storage.rpc.core.framing import Method
 

@@ -20,12 +20,12 @@ from kudu_servers.base.access import Access
 from kudu_servers.security.keyring import Keyring
 from kudu_servers.tablet_replica.replicated import ReplicatedTablet
 from kudu_storage.common.limits import KIB
+from kudu_storage.common.protos import message_class, pb
 from kudu_storage.errors import AuthenticationRefused
-from kudu_storage.local_replica.replicated import Proposal
-from kudu_storage.protos import message_class, pb
 from kudu_storage.rpc.core.codes import RpcCode
 from kudu_storage.rpc.services import CallRefused, Handler, Request, Service, parse_message, wrapped
 from kudu_storage.table.wire_conditions import ONLY_ATOMIC, parse_expected_rows
+from kudu_storage.tablet.replica.replicated import Proposal
 
 ENFORCES: Final = "tserver_enforce_access_control"
 _RENEW: Final = RpcCode.ERROR_INVALID_AUTHORIZATION_TOKEN

@@ -1,7 +1,7 @@
 """ChangeService, which wakes a waiting change stream and tells it which tablets it need not scan, and which
 have lost operations.
 
-The RPC is described in kudu_storage/protos/kudu_storage/changes.proto.
+The RPC is described in kudu_storage/common/protos/kudu_storage/changes.proto.
 
 - A tablet is reported as unchanged up to `until` only after the wait that a scan at `until` would make. Where a scan
   would fail, it is reported as unknown, so that the client scans and gets that error.
@@ -20,12 +20,12 @@ from consensus.transport.codes import TabletRefusal
 from kudu_servers.tablet_replica.replicated import ReplicatedTablet
 from kudu_servers.tserver.authorization import TableAccess
 from kudu_storage._native.base import HybridClock
-from kudu_storage.background.blocking import in_thread
+from kudu_storage.common.background.blocking import in_thread
 from kudu_storage.common.hybrid_time import TIMESTAMP_MAX
 from kudu_storage.common.limits import KIB
 from kudu_storage.common.opid import AppliedPoint
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import KuduStorageError
-from kudu_storage.protos import pb
 from kudu_storage.rpc.core.codes import RpcCode
 from kudu_storage.rpc.services import CallRefused, Request, Service, parse_message
 

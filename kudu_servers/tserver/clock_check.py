@@ -24,10 +24,10 @@ from typing import Final
 from consensus.transport.identity import GENERIC
 from kudu_servers.base.generic import CLOCK_SERVICE
 from kudu_storage._native.base import LEAP_US_MAX, HybridClock, system_us
-from kudu_storage.background.tasks import start_task
+from kudu_storage.common.background.tasks import start_task
 from kudu_storage.common.hybrid_time import from_micros, to_micros
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import NoSuchMethod, RemoteError, RpcError, ServerTooBusy, ServerUnavailable
-from kudu_storage.protos import pb
 from kudu_storage.rpc.channel import Channel
 from kudu_storage.rpc.core.framing import Method
 from kudu_storage.rpc.options import ConnectionOptions

@@ -32,12 +32,12 @@ from kudu_servers.tserver.clock_check import ClockCheck
 from kudu_servers.tserver.relocation import Relocation
 from kudu_servers.tserver.reports import Reports
 from kudu_servers.tserver.vitals import VitalsMonitor
-from kudu_storage.admin.rebalancing.machines import put_machine
-from kudu_storage.background.tasks import start_task
+from kudu_storage.client.admin.rebalancing.machines import put_machine
+from kudu_storage.common.background.tasks import start_task
 from kudu_storage.common.backoff import doubled_s
 from kudu_storage.common.limits import START_PATIENCE_S
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import ConnectionLost, KuduStorageError, RpcError
-from kudu_storage.protos import pb
 from kudu_storage.rpc.channel import Channel
 from kudu_storage.rpc.proxy import CallOptions, Proxy
 

@@ -16,7 +16,7 @@ from collections.abc import Callable, Sequence
 
 from consensus.transport.addresses import join_address, split_address
 from kudu_servers.tserver.heartbeats import Heartbeater
-from kudu_storage.background.tasks import start_task
+from kudu_storage.common.background.tasks import start_task
 from kudu_storage.errors import InvalidArgument
 
 _log = logging.getLogger(__name__)

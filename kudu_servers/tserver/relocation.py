@@ -14,7 +14,8 @@ from consensus.transport.addresses import join_address, split_address
 from kudu_servers.base.heartbeat_extras import announced_of, cursor_of
 from kudu_servers.base.server import ServerBase
 from kudu_servers.tablet_manager.manager import TabletManager
-from kudu_storage.background.blocking import in_thread
+from kudu_storage.common.background.blocking import in_thread
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import DiskError, InvalidArgument
 from kudu_storage.fs.erasure import erase_command
 from kudu_storage.fs.files.checked_json import replace_record
@@ -22,7 +23,6 @@ from kudu_storage.fs.files.kinds import DUPLICATE_UUID
 from kudu_storage.fs.files.presence import exists
 from kudu_storage.fs.roots import ServerRoots
 from kudu_storage.fs.superblock import READY
-from kudu_storage.protos import pb
 
 _log = logging.getLogger(__name__)
 

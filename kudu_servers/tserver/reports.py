@@ -16,9 +16,9 @@ from kudu_servers.base.generic import printable
 from kudu_servers.tablet_manager.manager import TabletManager
 from kudu_servers.tablet_manager.replica import ManagedReplica, State
 from kudu_servers.tablet_replica.replicated import ReplicatedTablet
-from kudu_storage.background.blocking import in_thread
+from kudu_storage.common.background.blocking import in_thread
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import CorruptionError, InvalidArgument, KuduStorageError, NotFound, Unsupported
-from kudu_storage.protos import pb
 from kudu_storage.schema.partition import BUCKET_BYTES
 
 _ROLES: Final = {Role.LEADER: pb.RaftPeerPB.LEADER, Role.LEARNER: pb.RaftPeerPB.LEARNER,

@@ -44,10 +44,10 @@ from kudu_servers.tserver.reports import Reports
 from kudu_servers.tserver.scans import ScanService
 from kudu_servers.tserver.services import TabletServices
 from kudu_servers.tserver.vitals import VitalsMonitor
-from kudu_storage.admin.rebalancing.machines import MACHINE_NAME
-from kudu_storage.background.blocking import in_thread
-from kudu_storage.background.lasting_executor import LastingExecutor
-from kudu_storage.background.tasks import start_task
+from kudu_storage.client.admin.rebalancing.machines import MACHINE_NAME
+from kudu_storage.common.background.blocking import in_thread
+from kudu_storage.common.background.lasting_executor import LastingExecutor
+from kudu_storage.common.background.tasks import start_task
 from kudu_storage.common.hybrid_time import to_micros
 from kudu_storage.errors import InvalidArgument, Timeout
 from kudu_storage.fs import Disk

@@ -17,14 +17,14 @@ from kudu_servers.tserver.authorization import TableAccess
 from kudu_servers.tserver.reports import Reports, status_of
 from kudu_servers.tserver.scans import ScanService
 from kudu_servers.tserver.writes import write_handler
+from kudu_storage.common.protos import enum_name, pb
 from kudu_storage.errors import BadFrame, InvalidArgument, KuduStorageError, ReplicaPresent, Unsupported
 from kudu_storage.fs.consensus_metadata import OPID_INDEX_NONE
 from kudu_storage.fs.superblock import NOTHING_DURABLE, READY, STATES, from_message
-from kudu_storage.local_replica.copy.rules import DELETED, TOMBSTONED
-from kudu_storage.local_replica.replicated.admission import why_too_large
-from kudu_storage.protos import enum_name, pb
 from kudu_storage.rpc.proxy import typed_method
 from kudu_storage.rpc.services import Handler, Request, Service, parse_message
+from kudu_storage.tablet.replica.copy.rules import DELETED, TOMBSTONED
+from kudu_storage.tablet.replica.replicated.admission import why_too_large
 
 DATA: Final = "kudu.tserver.TabletServerService"
 ADMIN: Final = "kudu.tserver.TabletServerAdminService"

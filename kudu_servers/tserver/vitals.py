@@ -15,7 +15,7 @@ from kudu_servers.tablet_manager.manager import TabletManager
 from kudu_servers.tablet_replica.replicated import ReplicatedTablet
 from kudu_servers.tserver.scans import ScanService
 from kudu_storage._native.base import Durations
-from kudu_storage.background.blocking import in_thread
+from kudu_storage.common.background.blocking import in_thread
 from kudu_storage.errors import KuduStorageError
 
 _LAG_MS_MIN: Final = 1000       # a follower that is less behind only has operations in flight

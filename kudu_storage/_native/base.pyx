@@ -53,7 +53,7 @@ from kudu_storage.common.limits import ENTRY_BATCH_BYTES_MAX as _BATCH_BYTES_MAX
 from kudu_storage.errors import (
     BadFormat, CalledWithin, DiskError, InternalError, InvalidArgument, LimitExceeded, Unsupported, WrongType,
 )
-from kudu_storage.process.event_waiter import EventWaiter
+from kudu_storage.common.process.event_waiter import EventWaiter
 
 include "base/arena.pyx"
 include "base/awaited.pyx"

@@ -27,10 +27,10 @@ from kudu_storage._native.stores import (
     ScratchSpace,
 )
 from kudu_storage._native.wal import Append, BatchChunk, LogWriter, NamedStores
-from kudu_storage.local_replica.replicated.admission import Unfit
-from kudu_storage.local_replica.replicated.log_retention import KeptLog
-from kudu_storage.replay.log.problems import ProblemFacts
 from kudu_storage.schema.schema import ColumnSchema, Schema
+from kudu_storage.tablet.bootstrap.log.problems import ProblemFacts
+from kudu_storage.tablet.replica.replicated.admission import Unfit
+from kudu_storage.tablet.replica.replicated.log_retention import KeptLog
 from kudu_storage.tablet.stores.rows import TabletRows
 
 # -- scans/bloom_reader.pyx --------------------------------------------------------------------------------------------

@@ -59,10 +59,10 @@ from kudu_storage.errors import (
     LogBackpressure, LogClosed, LogPoisoned, NoSpace, NotYetWritten, OutOfMemory, RequestWithdrawn, Truncated,
     Unsupported, WaitTimeout, WrongType,
 )
-from kudu_storage.process.event_loop import current_loop
-from kudu_storage.process.event_waiter import EventWaiter
-from kudu_storage.process.forks import after_fork_in_child
-from kudu_storage.process.process_state import SILENT_S, STOPPED_S, is_stopped
+from kudu_storage.common.process.event_loop import current_loop
+from kudu_storage.common.process.event_waiter import EventWaiter
+from kudu_storage.common.process.forks import after_fork_in_child
+from kudu_storage.common.process.process_state import SILENT_S, STOPPED_S, is_stopped
 
 include "wal/huge_pages.pyx"
 include "wal/batch.pyx"

@@ -30,8 +30,8 @@ from kudu_storage.archive.sources import SourceDir, identity_of_root, logs_of, r
 from kudu_storage.archive.stored.claims import claimed
 from kudu_storage.archive.stored.files import Repository, is_there
 from kudu_storage.archive.succeeding import begin, is_here, names_of_successor, replaced_error, take_over
-from kudu_storage.background.deferred_logging import get_logger
-from kudu_storage.background.openings import Closable
+from kudu_storage.common.background.deferred_logging import get_logger
+from kudu_storage.common.background.openings import Closable
 from kudu_storage.common.shell import command
 from kudu_storage.errors import (
     DirectoryLocked,

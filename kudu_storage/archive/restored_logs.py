@@ -13,6 +13,7 @@ from kudu_storage.archive.sources import SourceDir
 from kudu_storage.archive.stored.files import read
 from kudu_storage.archive.stored.records import Record
 from kudu_storage.common.hybrid_time import AHEAD_US_MAX, from_micros, time_text, to_datetime
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import (
     CorruptionError,
     InvalidArgument,
@@ -27,10 +28,9 @@ from kudu_storage.fs.files.layout import WALS, TabletFiles, find_tablets
 from kudu_storage.fs.files.presence import is_dir
 from kudu_storage.fs.files.replacement import sync_path
 from kudu_storage.fs.superblock import read_superblock
-from kudu_storage.protos import pb
-from kudu_storage.replay.log_replay import ReplayOptions
 from kudu_storage.replay.point_in_time import CLOCK_RAN_AHEAD, MAYBE_TRUNCATED
 from kudu_storage.replay.rebuilding import Rebuilding, RebuildProgress, RebuildResult
+from kudu_storage.tablet.bootstrap.log_replay import ReplayOptions
 from kudu_storage.wal.archive.deletion import parse_deletion
 from kudu_storage.wal.archive.history import History, Route
 from kudu_storage.wal.archive.history.continuation import Archive, Continuation, tablet_id_in

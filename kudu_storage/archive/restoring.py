@@ -46,9 +46,9 @@ from kudu_storage.fs.files.replacement import replace_file
 from kudu_storage.fs.files.server_keys import not_encrypted
 from kudu_storage.fs.object_stores.paths import without_secrets
 from kudu_storage.fs.superblock import read_superblock
-from kudu_storage.replay.log_replay import ReplayOptions
 from kudu_storage.replay.output_directory import SourcePermissions, open_output
 from kudu_storage.replay.rebuilding import Rebuilding, RebuildProgress, RebuildResult
+from kudu_storage.tablet.bootstrap.log_replay import ReplayOptions
 from kudu_storage.wal.archive.history.continuation import tablet_id_in
 from kudu_storage.wal.archive.history.routes import Fit, route_of
 from kudu_storage.wal.archive_record import ArchiveRecord, write_record

@@ -9,10 +9,10 @@ import click
 
 from kudu_storage.cli.progress import ProgressLine
 lazy from kudu_storage.errors import KuduStorageError, RowFileError
-lazy from kudu_storage.row_files.options import ReadOptions
-lazy from kudu_storage.row_files.rows import Progress, open_rows
-lazy from kudu_storage.row_files.trial import TrialTarget, try_rows
 lazy from kudu_storage.schema.schema import Schema
+lazy from kudu_storage.table.row_files.options import ReadOptions
+lazy from kudu_storage.table.row_files.rows import Progress, open_rows
+lazy from kudu_storage.table.row_files.trial import TrialTarget, try_rows
 
 _TAB: Final = "\t"
 _SEPARATORS: Final = {"tab": _TAB, "\\t": _TAB, "space": " "}

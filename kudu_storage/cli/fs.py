@@ -20,6 +20,7 @@ from kudu_storage.fs.files.presence import is_dir
 lazy from kudu_storage.cli.block_lists import ListFilter, list_rows, parse_fields
 lazy from kudu_storage.cli.output import ByteExactOutput
 lazy from kudu_storage.cli.table import table_text
+lazy from kudu_storage.common.protos.text import debug_string
 lazy from kudu_storage.embedded.shared.status import ask_owner, status_lines
 lazy from kudu_storage.errors import KuduStorageError, NoSuchBlock
 lazy from kudu_storage.fs import Disk, erasure
@@ -29,11 +30,10 @@ lazy from kudu_storage.fs.file_system import all_roots, check_file_system, forma
 lazy from kudu_storage.fs.files.key_providers import DefaultProvider
 lazy from kudu_storage.fs.files.layout import WALS
 lazy from kudu_storage.fs.tenancy import open_tenant
-lazy from kudu_storage.keys import rotation
-lazy from kudu_storage.protos.text import debug_string
 lazy from kudu_storage.replay.flush_evidence import outdated_superblocks
 lazy from kudu_storage.tablet.cfile.block_source import BlockSource, open_column_file
 lazy from kudu_storage.tablet.cfile.dump import header_and_footer, value_texts
+lazy from kudu_storage.tablet.replica import key_rotation as rotation
 lazy from kudu_storage.wal.log_directory import LogDirectory
 lazy from kudu_storage.wal.shared.participants import status_of
 

@@ -6,6 +6,7 @@ from typing import Any, Final, cast
 
 import click
 
+lazy from kudu_servers.security.key_options import KeyOptions
 lazy from kudu_storage.errors import KuduStorageError, MissingKey
 lazy from kudu_storage.fs.files.key_providers import (
     DEFAULT_PROVIDER_WARNING,
@@ -16,7 +17,6 @@ lazy from kudu_storage.fs.files.key_providers import (
 )
 lazy from kudu_storage.fs.files.server_keys import offered, unlock
 lazy from kudu_storage.keys import read_key_file
-lazy from kudu_storage.keys.options import KeyOptions
 lazy from kudu_storage.wal.reader import list_segments, open_segment
 
 _PROVIDER: Final = "kudu_storage.key_provider"      # in the context's `meta`

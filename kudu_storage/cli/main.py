@@ -12,8 +12,8 @@ from typing import Any
 import click
 
 from kudu_storage.cli.flags import FlagGroup, to_gnu_spelling
+from kudu_storage.common.process import own_process
 from kudu_storage.common.version import __version__
-from kudu_storage.process import own_process
 lazy from kudu_storage.cli.archive import archive
 lazy from kudu_storage.cli.backup import backup
 lazy from kudu_storage.cli.fs import fs
@@ -36,8 +36,8 @@ lazy from kudu_storage.cli.replay import replay
 lazy from kudu_storage.cli.scrub import scrub
 lazy from kudu_storage.cli.sql.command import sql
 lazy from kudu_storage.cli.wal import wal
+lazy from kudu_storage.common.process.shadowing import check_consensus_is_ours
 lazy from kudu_storage.errors import KuduStorageError
-lazy from kudu_storage.process.shadowing import check_consensus_is_ours
 
 # By name: a function that imports the command, and the line of help that is shown without that import.
 COMMANDS: dict[str, tuple[Callable[[], click.Command], str]] = {

@@ -43,7 +43,7 @@ class StatusLine:
 
 
 class ProgressLine(StatusLine):
-    """Callable as kudu_storage.replay.log.log_reader.Progress."""
+    """Callable as kudu_storage.tablet.bootstrap.log.log_reader.Progress."""
 
     def __init__(self, label: str, *, quiet: bool = False, clock: Callable[[], float] = time.monotonic) -> None:
         super().__init__(quiet=quiet, clock=clock)

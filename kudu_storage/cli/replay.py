@@ -16,13 +16,13 @@ from kudu_storage.cli.row_files import FORMATS, RowFile, row_file, with_csv_opti
 from kudu_storage.errors import CorruptionError, InvalidArgument, KuduStorageError
 from kudu_storage.fs.files.layout import TabletFiles
 from kudu_storage.fs.superblock import read_superblock
-from kudu_storage.replay.log_replay import Replay, ReplayOptions, run_replay
 from kudu_storage.replay.places import chosen_tablets, data_roots_in
+from kudu_storage.tablet.bootstrap.log_replay import Replay, ReplayOptions, run_replay
 lazy from kudu_storage.fs.blocks import BlockManager, open_block_manager
 lazy from kudu_storage.keys import read_key_file, readable_with
 lazy from kudu_storage.replay.output_directory import SourcePermissions
 lazy from kudu_storage.replay.rebuilding import Rebuilding, RebuildProgress, other_logs_note, require_keys
-lazy from kudu_storage.replay.replayed_tablet import merged_scan
+lazy from kudu_storage.tablet.bootstrap.replayed_tablet import merged_scan
 lazy from kudu_storage.wal.archive.history.continuation import Archive
 
 

@@ -9,8 +9,8 @@ from typing import Any, BinaryIO, Final, Literal, get_args
 
 from kudu_storage._native.rows import ArrowStream, ColumnBlock, csv_header, csv_pieces, jsonl_pieces
 from kudu_storage.common.limits import MIB
+from kudu_storage.common.process.extras import import_pyarrow
 from kudu_storage.errors import InvalidArgument
-from kudu_storage.process.extras import import_pyarrow
 from kudu_storage.schema.schema import Schema
 
 Format = Literal["jsonl", "csv", "arrow", "parquet"]

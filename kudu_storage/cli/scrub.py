@@ -15,7 +15,7 @@ lazy from kudu_storage.fs.files.layout import CONSENSUS_META, TABLET_META, WALS
 lazy from kudu_storage.fs.files.presence import is_dir
 lazy from kudu_storage.fs.node_directory import node_roots
 lazy from kudu_storage.fs.roots import ServerRoots
-lazy from kudu_storage.scrub.offline import OfflineScrub
+lazy from kudu_storage.tablet.scrub.offline import OfflineScrub
 lazy from kudu_storage.wal.missing_log import is_log, no_log
 lazy from kudu_storage.wal.way_out import archives_of, is_embedded, repair_command
 

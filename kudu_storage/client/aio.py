@@ -17,7 +17,6 @@ from typing import TYPE_CHECKING, Any, Self, cast
 
 from kudu_storage._native.base import finalizer
 from kudu_storage._native.rows import ColumnBlock
-from kudu_storage.background.tasks import start_task
 from kudu_storage.client.alterer import TableChanges
 from kudu_storage.client.arrow_writes import write_stream
 from kudu_storage.client.base_client import BaseClient
@@ -37,12 +36,13 @@ from kudu_storage.client.refused_rows import outcomes_of
 from kudu_storage.client.scanner import BaseScanner
 from kudu_storage.client.sql_threads import SqlThreads
 from kudu_storage.client.tokens import BaseScanToken, BaseScanTokenBuilder, read_token
+from kudu_storage.common.background.tasks import start_task
 from kudu_storage.common.hybrid_time import hybrid_time_of
 from kudu_storage.common.pacer import Pacer
+from kudu_storage.common.process.event_loop import running_loop
+from kudu_storage.common.process.weak_members import WeakMembers
 from kudu_storage.common.times import Duration, duration_seconds
 from kudu_storage.errors import InvalidArgument, TabletClosed, WrongLoop
-from kudu_storage.process.event_loop import running_loop
-from kudu_storage.process.weak_members import WeakMembers
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.async_methods import AsyncScanReads, AsyncTableMethods, ScanProgress
 from kudu_storage.table.atomic_batch import AsyncAtomicBatch as AtomicBatch

@@ -10,8 +10,8 @@ from kudu_storage.client.cluster.masters import (
 from kudu_storage.client.open_table import OpenTable
 from kudu_storage.client.partitioning import RangePartition
 from kudu_storage.client.schema import ColumnSpec, KuduType
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import KuduInvalidArgument, KuduNotFound, KuduNotSupported
-from kudu_storage.protos import pb
 from kudu_storage.schema.declarations import new_comment
 from kudu_storage.schema.raw_cells import default_cell_of
 from kudu_storage.schema.records import Record

@@ -14,14 +14,14 @@ from concurrent.futures import Future
 from typing import Any, Final, Protocol
 
 from kudu_storage._native.rows import ArrowRows, RowBatch
-from kudu_storage.background.blocking import in_thread
-from kudu_storage.background.tasks import start_task
 from kudu_storage.client.cluster.cluster import Cluster
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.tables import TableInfo
 from kudu_storage.client.cluster.write_order import WriteOrder
 from kudu_storage.client.cluster.writer import Written
 from kudu_storage.client.refused_rows import refused_rows
+from kudu_storage.common.background.blocking import in_thread
+from kudu_storage.common.background.tasks import start_task
 from kudu_storage.common.limits import WRITE_BYTES_MAX, WRITE_ROWS_MAX
 from kudu_storage.errors import ClusterError, InvalidArgument, KuduStorageError, RowError
 from kudu_storage.schema.frames import source_of

@@ -12,8 +12,8 @@ from kudu_storage.client.cluster.direct_calls import DirectCall
 from kudu_storage.client.cluster.tables import TableInfo
 from kudu_storage.client.open_table import ConnectedTable
 from kudu_storage.client.shared_loop import SharedLoop
-from kudu_storage.process.forks import process_lock
-from kudu_storage.process.process_end import Finalizer
+from kudu_storage.common.process.forks import process_lock
+from kudu_storage.common.process.process_end import Finalizer
 
 
 class BlockingClient(BaseClient):

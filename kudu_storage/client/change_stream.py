@@ -3,17 +3,17 @@ import asyncio
 from typing import Self
 
 from kudu_storage._native.base import finalizer
-from kudu_storage.background.tasks import start_task
-from kudu_storage.changes.events import Event
-from kudu_storage.changes.iterator import ChangeStream, positive_seconds
-from kudu_storage.changes.rounds import Rounds
 from kudu_storage.client.blocking_client import BlockingOpenTable
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.change_feed import ChangeFeed
 from kudu_storage.client.keep_alive_thread import keep_alive_thread_of
 from kudu_storage.client.open_table import ConnectedTable
+from kudu_storage.common.background.tasks import start_task
 from kudu_storage.common.pacer import Pacer
 from kudu_storage.common.times import Duration
+from kudu_storage.table.changes.events import Event
+from kudu_storage.table.changes.iterator import ChangeStream, positive_seconds
+from kudu_storage.table.changes.rounds import Rounds
 
 _closing: set[asyncio.Task[None]] = set()
 

@@ -41,12 +41,11 @@ from kudu_storage.client.table import _reopened
 from kudu_storage.client.time_delta import TimeDelta
 from kudu_storage.client.tokens import ScanToken, ScanTokenBuilder, scanner_of
 from kudu_storage.common.hybrid_time import hybrid_time_of
+from kudu_storage.common.process.forks import PerProcess
+from kudu_storage.common.process.process_end import is_clean_exit
+from kudu_storage.common.protos import pb
 from kudu_storage.common.times import Duration
 from kudu_storage.errors import KuduBadStatus
-from kudu_storage.process.forks import PerProcess
-from kudu_storage.process.process_end import is_clean_exit
-from kudu_storage.protos import pb
-from kudu_storage.query.scannable import Scannable
 from kudu_storage.rpc.certificate_files import Tls
 from kudu_storage.schema.records import Record
 from kudu_storage.schema.row_codec import RowOp
@@ -60,16 +59,17 @@ from kudu_storage.table.protocols import TableProtocol
 from kudu_storage.table.result import Row, object_of
 from kudu_storage.table.row_changes import RowChange
 from kudu_storage.table.row_writes import Outcomes, RowRequest, TableBase
-lazy from kudu_storage.changes import ChangeStream
+from kudu_storage.table.sql.scannable import Scannable
 lazy from kudu_storage.client.change_stream import TableChangeStream
 lazy from kudu_storage.client.dry_run import destination_of
 lazy from kudu_storage.client.scan_source import TableSource
 lazy from kudu_storage.client.sql_ddl import run_ddl
-lazy from kudu_storage.query.connection import Database, SqlConnection
-lazy from kudu_storage.query.ddl import DdlResult, Listing, Statement
-lazy from kudu_storage.query.lost_effects import run_alone
-lazy from kudu_storage.query.source import Source, Target
+lazy from kudu_storage.table.changes.iterator import ChangeStream
 lazy from kudu_storage.table.predicates import Predicates
+lazy from kudu_storage.table.sql.connection import Database, SqlConnection
+lazy from kudu_storage.table.sql.ddl import DdlResult, Listing, Statement
+lazy from kudu_storage.table.sql.lost_effects import run_alone
+lazy from kudu_storage.table.sql.source import Source, Target
 
 ENCRYPTION_OPTIONAL, ENCRYPTION_REQUIRED_REMOTE, ENCRYPTION_REQUIRED = range(3)
 FLUSH_AUTO_SYNC, FLUSH_AUTO_BACKGROUND, FLUSH_MANUAL = "sync", "background", "manual"

@@ -10,8 +10,8 @@ from kudu_storage.client.cluster.tablets import TabletMap
 from kudu_storage.client.cluster.writer import UNCOVERED, Refused
 from kudu_storage.client.refused_rows import refused_rows
 from kudu_storage.common.limits import CLIENT_CELL_BYTES_MAX, ENCODED_KEY_BYTES_MAX
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import RpcError
-from kudu_storage.protos import pb
 from kudu_storage.rpc.proxy import CallOptions
 from kudu_storage.schema.row_codec import CELL_BYTES_DEFAULT_MAX, RowOp
 from kudu_storage.table.outcomes import WriteReport

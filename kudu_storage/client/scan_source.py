@@ -19,9 +19,9 @@ from kudu_storage.client.cluster.tablet_scan import AT_SNAPSHOT, ScanSpec
 from kudu_storage.client.scan_pass import ScanPass
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import ClusterError, KuduNotFound
-from kudu_storage.query.source import ReadPoint, Source
 from kudu_storage.table.predicates import Predicate
 from kudu_storage.table.rankings import Ranking, key_direction
+from kudu_storage.table.sql.source import ReadPoint, Source
 lazy from kudu_storage.client.cluster.tablets import Tablet
 lazy from kudu_storage.client.settings import ClientSettings
 

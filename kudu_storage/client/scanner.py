@@ -39,9 +39,9 @@ from kudu_storage.client.open_table import OpenTable, required_timeout
 from kudu_storage.client.scan_pass import ScanPass, scanner_closed
 from kudu_storage.common.arguments import bounded
 from kudu_storage.common.hybrid_time import TIMESTAMP_MAX, from_micros
+from kudu_storage.common.process.weak_members import WeakMembers
 from kudu_storage.common.times import Duration
 from kudu_storage.errors import ClusterError, InvalidArgument, KuduNotFound, WrongType
-from kudu_storage.process.weak_members import WeakMembers
 from kudu_storage.schema.declarations import position_of_field
 from kudu_storage.schema.keys import encoded_key_of
 from kudu_storage.schema.origins import Source

@@ -31,14 +31,17 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, Self
 
 from kudu_storage._native.base import finalizer, not_reentered, uninterrupted
-from kudu_storage.background.blocking import wrap_future
 from kudu_storage.client.batcher import Batch, Gathering
 from kudu_storage.client.blocking_client import BlockingClient
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.writer import SentWrite, Written
 from kudu_storage.client.operations import WriteOperation
+from kudu_storage.common.background.blocking import wrap_future
 from kudu_storage.common.limits import MIB
+from kudu_storage.common.process.forks import process_lock
+from kudu_storage.common.process.process_end import at_process_end, fail_exit, is_clean_exit
+from kudu_storage.common.process.weak_members import WeakMembers
 from kudu_storage.errors import (
     CalledWithin,
     ClusterError,
@@ -49,9 +52,6 @@ from kudu_storage.errors import (
     RowError,
     RowErrors,
 )
-from kudu_storage.process.forks import process_lock
-from kudu_storage.process.process_end import at_process_end, fail_exit, is_clean_exit
-from kudu_storage.process.weak_members import WeakMembers
 from kudu_storage.schema.row_values import UNSET
 from kudu_storage.table.atomic_batch import not_atomic
 from kudu_storage.table.conditions import values_of

@@ -24,8 +24,8 @@ from contextlib import suppress
 from typing import Any, Final
 
 from kudu_storage._native.base import interruptible, uninterrupted
-from kudu_storage.background.tasks import start_task
 from kudu_storage.client.cluster.direct_calls import DIRECT_S, DirectCall
+from kudu_storage.common.background.tasks import start_task
 from kudu_storage.errors import CalledWithin, RpcError
 from kudu_storage.rpc.connection import Reply
 from kudu_storage.rpc.event_loop import EventLoop

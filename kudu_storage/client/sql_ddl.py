@@ -14,24 +14,24 @@ from kudu_storage.client.cluster.partitioning import KeyRange, Partitions
 from kudu_storage.client.cluster.tables import TableInfo
 from kudu_storage.client.cluster.tablets import TabletMap
 from kudu_storage.client.open_table import OpenTable
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import ClusterError, InvalidArgument, KuduInvalidArgument, KuduNotFound
-from kudu_storage.protos import pb
-from kudu_storage.query.ddl import statements as ddl
-from kudu_storage.query.ddl.columns import ALTERED, record_changes
-from kudu_storage.query.ddl.listings import formatted_description, partition_listing
-from kudu_storage.query.ddl.names import find_name
-from kudu_storage.query.ddl.parser import parse_ddl
-from kudu_storage.query.ddl.table_text import (
+from kudu_storage.schema.partition import Partition
+from kudu_storage.schema.schema import Schema
+from kudu_storage.table.sql.ddl import statements as ddl
+from kudu_storage.table.sql.ddl.columns import ALTERED, record_changes
+from kudu_storage.table.sql.ddl.listings import formatted_description, partition_listing
+from kudu_storage.table.sql.ddl.names import find_name
+from kudu_storage.table.sql.ddl.parser import parse_ddl
+from kudu_storage.table.sql.ddl.table_text import (
     create_table_text,
     levels_text,
     partition_by_text,
     range_heading,
     range_texts,
 )
-from kudu_storage.query.ddl.time_zones import Evaluator
-from kudu_storage.query.sql_text import script_of
-from kudu_storage.schema.partition import Partition
-from kudu_storage.schema.schema import Schema
+from kudu_storage.table.sql.ddl.time_zones import Evaluator
+from kudu_storage.table.sql.sql_text import script_of
 
 # The default of --max_create_tablets_per_ts. A table with more tablets gets its further ranges by an alteration.
 _NEW_TABLETS_MAX: Final = 60

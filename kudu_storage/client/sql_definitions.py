@@ -9,14 +9,14 @@ from kudu_storage.client.cluster.partitioning import HashLevel, KeyRange, Partit
 from kudu_storage.client.cluster.tables import TableInfo
 from kudu_storage.client.schema import for_a_cluster, schema_builder
 from kudu_storage.errors import InvalidArgument, Unsupported
-from kudu_storage.query.ddl import statements as ddl
-from kudu_storage.query.ddl.columns import define, key_of
-from kudu_storage.query.ddl.names import column_name
-from kudu_storage.query.ddl.time_zones import Evaluator
 from kudu_storage.schema.raw_cells import cell_of
 from kudu_storage.schema.rules import AUTO_INCREMENTING_NAME
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.schemas import schema_builder_from
+from kudu_storage.table.sql.ddl import statements as ddl
+from kudu_storage.table.sql.ddl.columns import define, key_of
+from kudu_storage.table.sql.ddl.names import column_name
+from kudu_storage.table.sql.ddl.time_zones import Evaluator
 
 DISABLE_COMPACTION: Final = "kudu.table.disable_compaction"
 _REPLICAS: Final = "kudu.num_tablet_replicas"

@@ -11,11 +11,11 @@ from collections.abc import Callable, Mapping
 from concurrent import futures  # Its ThreadPoolExecutor cannot be imported after the main thread has ended.
 from typing import Any, Final
 
-from kudu_storage.background.blocking import in_thread
 from kudu_storage.client.client import Client
 from kudu_storage.client.cluster.cluster import Cluster
+from kudu_storage.common.background.blocking import in_thread
 from kudu_storage.errors import TabletClosed
-lazy from kudu_storage.query.connection import SqlConnection
+lazy from kudu_storage.table.sql.connection import SqlConnection
 
 # Interrupts repeat, because a query that begins clears them.
 _INTERRUPT_INTERVAL_S: Final = 0.05

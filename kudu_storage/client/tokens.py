@@ -19,8 +19,8 @@ from kudu_storage.client.cluster.wire_predicates import put_predicate
 from kudu_storage.client.locations import TokenTablet
 from kudu_storage.client.open_table import ConnectedTable
 from kudu_storage.client.scanner import Scanner, ScanSettings
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import KuduNotSupported
-from kudu_storage.protos import pb
 from kudu_storage.schema.partition import Partition
 from kudu_storage.schema.records import Record
 from kudu_storage.schema.schema import PartialRow

@@ -12,8 +12,8 @@ from collections.abc import Callable
 from concurrent import futures  # Its ThreadPoolExecutor cannot be imported after the main thread has ended.
 from typing import Any, Final
 
-from kudu_storage.background.blocking import in_thread_anyway, withdrawable
 from kudu_storage.common import time_limits
+from kudu_storage.common.background.blocking import in_thread_anyway, withdrawable
 from kudu_storage.errors import WaitTimeout
 
 # Threads start on demand. Each event loop has one write at a time, besides those that were given up.

@@ -5,11 +5,11 @@ from concurrent import futures  # Its ThreadPoolExecutor cannot be imported afte
 from functools import partial
 from typing import Any, Final, NoReturn, Self
 
-from kudu_storage.background.blocking import withdrawable
+from kudu_storage.common.background.blocking import withdrawable
+from kudu_storage.common.process.forks import PerProcess
 from kudu_storage.embedded.aio_threads import Threads
 from kudu_storage.embedded.transaction import Transaction
 from kudu_storage.errors import InvalidArgument, TransactionAborted, WaitTimeout
-from kudu_storage.process.forks import PerProcess
 from kudu_storage.schema.records import prepared, unrecorded_classes
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.schema import Schema

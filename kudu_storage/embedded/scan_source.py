@@ -6,16 +6,16 @@ from typing import Any, Final, cast
 
 from kudu_storage._native.rows import ColumnBlock
 from kudu_storage.embedded.backends.options import TabletSettings
-from kudu_storage.query.source import ReadPoint, Source, Target
 from kudu_storage.table.predicates import Predicate
 from kudu_storage.table.rankings import Ranking
+from kudu_storage.table.sql.source import ReadPoint, Source, Target
 from kudu_storage.table.trial import TrialTarget
 from kudu_storage.tablet.writes.sole_leader import SoleLeader
 lazy from kudu_storage.embedded.ports import PublicTablet
 lazy from kudu_storage.embedded.shared.guest_writes import GuestLeader
 lazy from kudu_storage.embedded.sql_ddl import run_ddl
-lazy from kudu_storage.query.ddl import DdlResult, Listing, Statement
 lazy from kudu_storage.schema.row_codec import RowOp
+lazy from kudu_storage.table.sql.ddl import DdlResult, Listing, Statement
 lazy from kudu_storage.tablet.scans.scanner import Scanner
 
 _THREADS_MAX: Final = 8

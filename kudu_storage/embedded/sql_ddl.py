@@ -3,12 +3,12 @@ from typing import Final
 
 from kudu_storage.errors import NotFound, Unsupported
 from kudu_storage.fs.superblock import read_superblock
-from kudu_storage.query.ddl import statements as ddl
-from kudu_storage.query.ddl.columns import record_changes
-from kudu_storage.query.ddl.listings import formatted_description, partition_listing
-from kudu_storage.query.ddl.names import find_name
-from kudu_storage.query.ddl.table_text import create_table_text
-from kudu_storage.query.ddl.time_zones import Evaluator
+from kudu_storage.table.sql.ddl import statements as ddl
+from kudu_storage.table.sql.ddl.columns import record_changes
+from kudu_storage.table.sql.ddl.listings import formatted_description, partition_listing
+from kudu_storage.table.sql.ddl.names import find_name
+from kudu_storage.table.sql.ddl.table_text import create_table_text
+from kudu_storage.table.sql.ddl.time_zones import Evaluator
 lazy from kudu_storage.embedded.ports import PublicTablet
 
 _NO_RANGES: Final = "an embedded tablet has no range partitions"

@@ -13,11 +13,13 @@ from typing import TYPE_CHECKING, Any, Never, Self
 
 from kudu_storage._native.base import Disk, finalizer
 from kudu_storage._native.rows import RowBatch, plain_cells
-from kudu_storage.background.deferred_logging import get_logger
-from kudu_storage.background.openings import wait_for_cancelled_openings
 from kudu_storage.common.arguments import bounded, seconds, text
+from kudu_storage.common.background.deferred_logging import get_logger
+from kudu_storage.common.background.openings import wait_for_cancelled_openings
 from kudu_storage.common.backup_results import BackupResult, Progress
 from kudu_storage.common.hybrid_time import hybrid_time_of
+from kudu_storage.common.process.forks import PerProcess, refuse_fork_without_hooks
+from kudu_storage.common.process.process_end import is_clean_exit
 from kudu_storage.common.sizes import parse_bytes, whole_number
 from kudu_storage.common.times import Duration
 from kudu_storage.embedded.backends.base import TabletBackend, WritableTabletBackend
@@ -50,11 +52,6 @@ from kudu_storage.fs.files.layout import WALS
 from kudu_storage.fs.files.server_keys import key_for_writing
 from kudu_storage.fs.node_directory import node_roots
 from kudu_storage.fs.roots import ServerRoots, server_roots
-from kudu_storage.local_replica.copy.held_files import HeldFiles
-from kudu_storage.local_replica.lifecycle.maintained import MaintainedTablet
-from kudu_storage.process.forks import PerProcess, refuse_fork_without_hooks
-from kudu_storage.process.process_end import is_clean_exit
-from kudu_storage.query.scannable import Scannable
 from kudu_storage.schema.alterer import SchemaAlterer, planned
 from kudu_storage.schema.class_schema import ClassSchema
 from kudu_storage.schema.comparison import wanted_schema
@@ -72,7 +69,10 @@ from kudu_storage.table.predicates import Column, Predicates
 from kudu_storage.table.result import Row
 from kudu_storage.table.row_changes import RowChange
 from kudu_storage.table.row_writes import Outcomes, RowRequest, with_its_key
+from kudu_storage.table.sql.scannable import Scannable
 from kudu_storage.tablet.maintenance.operations import Done, Maintenance
+from kudu_storage.tablet.replica.copy.held_files import HeldFiles
+from kudu_storage.tablet.replica.lifecycle.maintained import MaintainedTablet
 from kudu_storage.tablet.scans.scanner import Scanner
 from kudu_storage.tablet.stores.history import checked_history_seconds
 from kudu_storage.tablet.writes.open_transactions import require_no_transaction
@@ -87,14 +87,14 @@ from kudu_storage.wal.options import (
 )
 from kudu_storage.wal.repository_port import check_restoring
 from kudu_storage.wal.retention import RetentionPolicy
-lazy from kudu_storage.changes import ChangeStream
 lazy from kudu_storage.embedded.backup.file_system import back_up_tablets
 lazy from kudu_storage.embedded.scan_source import TabletCatalog, TabletSource
 lazy from kudu_storage.embedded.shared.backend import SharedTabletBackend, open_shared
-lazy from kudu_storage.query.connection import Database
-lazy from kudu_storage.query.lost_effects import run_alone
-lazy from kudu_storage.query.source import Source
+lazy from kudu_storage.table.changes.iterator import ChangeStream
 lazy from kudu_storage.table.protocols import TableProtocol
+lazy from kudu_storage.table.sql.connection import Database
+lazy from kudu_storage.table.sql.lost_effects import run_alone
+lazy from kudu_storage.table.sql.source import Source
 
 _log = get_logger(__name__)
 _Path = str | os.PathLike[str]

@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Final, NoReturn
 
 from kudu_storage._native.base import GuardedBlock, StepLock
-from kudu_storage.background.threads import start_thread
+from kudu_storage.common.background.threads import start_thread
 from kudu_storage.embedded.backends.base import Staging, WritableTabletBackend
 from kudu_storage.errors import CalledWithin, InvalidArgument, TabletClosed, TransactionAborted, WrongType
 from kudu_storage.schema.origins import Changes

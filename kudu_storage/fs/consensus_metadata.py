@@ -14,11 +14,11 @@ from pathlib import Path
 from typing import Final
 
 from kudu_storage._native.base import Disk
+from kudu_storage.common.protos import enum_name, enum_number, pb
 from kudu_storage.common.structs import struct
 from kudu_storage.errors import BadFormat, DiskError, InvalidArgument
 from kudu_storage.fs.files.pb_container import as_text, read_single, write_single
 from kudu_storage.fs.files.replacement import replace_file
-from kudu_storage.protos import enum_name, enum_number, pb
 
 TYPE: Final = "kudu.consensus.ConsensusMetadataPB"
 # opid_index of a configuration that no operation has changed yet.

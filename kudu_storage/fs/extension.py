@@ -17,6 +17,7 @@ from pathlib import Path
 from uuid import uuid4
 
 from kudu_storage._native.base import Disk
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import DiskError, InvalidArgument, KuduStorageError, Unsupported
 from kudu_storage.fs.block_references import live_references
 from kudu_storage.fs.blocks.directories import (
@@ -36,7 +37,6 @@ from kudu_storage.fs.instance import write_instance
 from kudu_storage.fs.roots import ServerRoots
 from kudu_storage.fs.superblock import write_superblock
 from kudu_storage.fs.tenancy import Tenant
-from kudu_storage.protos import pb
 
 
 def has_data_directory(root: Path) -> bool:

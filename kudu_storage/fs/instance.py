@@ -3,11 +3,11 @@ import os
 from typing import Final
 
 from kudu_storage._native.base import Disk
+from kudu_storage.common.protos import pb
 from kudu_storage.common.structs import struct
 from kudu_storage.fs.files.key_providers import WrappedKey
 from kudu_storage.fs.files.pb_container import as_text, container_bytes, read_single, write_single
 from kudu_storage.fs.files.server_keys import wrapped_key_in
-from kudu_storage.protos import pb
 
 TYPE: Final = "kudu.InstanceMetadataPB"
 

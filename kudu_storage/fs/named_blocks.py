@@ -7,6 +7,7 @@ from collections.abc import Collection
 from dataclasses import field
 from pathlib import Path
 
+from kudu_storage.common.protos import enum_name, pb
 from kudu_storage.common.structs import struct
 from kudu_storage.errors import CorruptionError, KuduStorageError
 from kudu_storage.fs.block_references import live_references, named_block_ids
@@ -15,7 +16,6 @@ from kudu_storage.fs.files.pb_container import read_single
 from kudu_storage.fs.files.presence import is_dir
 from kudu_storage.fs.roots import ServerRoots
 from kudu_storage.fs.superblock import COPYING, STATES
-from kudu_storage.protos import enum_name, pb
 
 _EXAMPLES_MAX = 3
 

@@ -4,10 +4,10 @@ from dataclasses import field
 from typing import Final
 
 from kudu_storage._native.base import Disk
+from kudu_storage.common.protos import enum_name, pb
 from kudu_storage.common.structs import struct
 from kudu_storage.errors import BadFormat, CorruptionError, Unsupported
 from kudu_storage.fs.files.pb_container import as_text, read_single, write_single
-from kudu_storage.protos import enum_name, pb
 from kudu_storage.schema.partition import Partition, PartitionSchema, custom_range_bounds
 from kudu_storage.schema.row_codec import encode_row_operations
 from kudu_storage.schema.schema import Schema

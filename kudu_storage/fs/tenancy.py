@@ -21,13 +21,13 @@ from collections.abc import Sequence
 from typing import Final
 
 from kudu_storage._native.base import Disk, StepEvent, StepLock, interruptible, uninterrupted
-from kudu_storage.background.deferred_logging import get_logger
+from kudu_storage.common.background.deferred_logging import get_logger
+from kudu_storage.common.process.forks import after_fork_in_child
 from kudu_storage.errors import DirectoryLocked, KuduStorageError
 from kudu_storage.fs.blocks import BlockManager, open_block_manager
 from kudu_storage.fs.blocks.directories import DATA, INSTANCE_FILE, DataDirectory
 from kudu_storage.fs.named_blocks import NamedBlocks, named_elsewhere, read_named_blocks, required_blocks
 from kudu_storage.fs.roots import ServerRoots
-from kudu_storage.process.forks import after_fork_in_child
 
 _logger = get_logger("kudu_storage")
 

@@ -27,15 +27,15 @@ from kudu_storage.fs.files.layout import TabletFiles
 from kudu_storage.fs.files.presence import exists
 from kudu_storage.fs.files.server_keys import find_key
 from kudu_storage.fs.roots import server_roots
-from kudu_storage.replay.log.log_reader import Progress
-from kudu_storage.replay.log_replay import replay_files
 from kudu_storage.replay.places import data_roots_in, tablets_in
-from kudu_storage.replay.replayed_tablet import ReplayedTablet
-from kudu_storage.replay.report import ReplayReport
 from kudu_storage.replay.row_differences import Difference, KeyedRows, first_difference
-from kudu_storage.replay.rowsets_on_disk import UNREADABLE, newest_flushed, store_problem
 from kudu_storage.schema.cell_text import column_text
 from kudu_storage.schema.schema import ColumnSchema, Schema
+from kudu_storage.tablet.bootstrap.log.log_reader import Progress
+from kudu_storage.tablet.bootstrap.log_replay import replay_files
+from kudu_storage.tablet.bootstrap.replayed_tablet import ReplayedTablet
+from kudu_storage.tablet.bootstrap.report import ReplayReport
+from kudu_storage.tablet.bootstrap.rowsets_on_disk import UNREADABLE, newest_flushed, store_problem
 from kudu_storage.tablet.stores.history import moment_text
 
 _NAMES_SHOWN: Final = 20

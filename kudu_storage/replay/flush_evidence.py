@@ -10,8 +10,14 @@ from kudu_storage.fs.blocks import open_block_manager
 from kudu_storage.fs.files.layout import WALS
 from kudu_storage.fs.roots import ServerRoots, server_roots
 from kudu_storage.fs.superblock import Superblock, read_superblock
-from kudu_storage.replay.log.generation import Generation, generation_file
-from kudu_storage.replay.rowsets_on_disk import age_of_history, history_of, is_flushed, newest_flushed, open_rowsets
+from kudu_storage.tablet.bootstrap.log.generation import Generation, generation_file
+from kudu_storage.tablet.bootstrap.rowsets_on_disk import (
+    age_of_history,
+    history_of,
+    is_flushed,
+    newest_flushed,
+    open_rowsets,
+)
 
 
 def outdated_superblocks(roots: ServerRoots) -> Iterator[str]:

@@ -19,6 +19,7 @@ from kudu_storage._native.rows import ColumnBlock
 from kudu_storage._native.stores import DeltaCells
 from kudu_storage._native.tablet import as_inserted
 from kudu_storage.common.opid import OpId
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import CorruptionError, InvalidArgument, NotFound, Unsupported
 from kudu_storage.fs.blocks import BlockManager
 from kudu_storage.fs.consensus_metadata import sole_voter_metadata
@@ -26,10 +27,7 @@ from kudu_storage.fs.file_system import server_instance, superblock_paths
 from kudu_storage.fs.files.layout import TabletFiles
 from kudu_storage.fs.roots import ServerRoots, server_roots
 from kudu_storage.fs.superblock import Superblock, from_message, read_superblock, unpartitioned_superblock
-from kudu_storage.protos import pb
-from kudu_storage.replay.log_replay import Replay, ReplayOptions, run_replay
 from kudu_storage.replay.point_in_time import has_columns_of, require_no_backup
-from kudu_storage.replay.read_replica import ReadReplica
 from kudu_storage.replay.rebuild import (
     Rebuilt,
     Writing,
@@ -38,12 +36,14 @@ from kudu_storage.replay.rebuild import (
     verify_rebuilt,
     write_replica,
 )
-from kudu_storage.replay.recovered_rows import SettledRows, settled_rows
-from kudu_storage.replay.replayed_tablet import ReplayedTablet
-from kudu_storage.replay.rowsets_on_disk import newest_flushed
 from kudu_storage.schema.rules import check_table_name
 from kudu_storage.table.conditions import store_version_column_id, version_column_id, version_column_name
 from kudu_storage.table.row_digest import RowDigest
+from kudu_storage.tablet.bootstrap.log_replay import Replay, ReplayOptions, run_replay
+from kudu_storage.tablet.bootstrap.read_replica import ReadReplica
+from kudu_storage.tablet.bootstrap.recovered_rows import SettledRows, settled_rows
+from kudu_storage.tablet.bootstrap.replayed_tablet import ReplayedTablet
+from kudu_storage.tablet.bootstrap.rowsets_on_disk import newest_flushed
 from kudu_storage.tablet.stores.auto_increment import store_counter, stored_counter
 from kudu_storage.tablet.stores.history import HISTORY_SECONDS_DEFAULT
 from kudu_storage.tablet.stores.superblock_extras import store_history

@@ -6,8 +6,8 @@ from typing import Final, NamedTuple
 from kudu_storage.common.hybrid_time import from_micros, now, time_text
 from kudu_storage.errors import KuduStorageError, MissingOperations
 from kudu_storage.fs.files.layout import TabletFiles
-from kudu_storage.replay.log.schema_evidence import same_columns
-from kudu_storage.replay.recovered_rows import SettledRows
+from kudu_storage.tablet.bootstrap.log.schema_evidence import same_columns
+from kudu_storage.tablet.bootstrap.recovered_rows import SettledRows
 from kudu_storage.wal.archive.history.continuation import Continuation
 from kudu_storage.wal.backup.later_writes import was_written
 from kudu_storage.wal.backup.manifest import recorded_end

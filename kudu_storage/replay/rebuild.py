@@ -27,6 +27,7 @@ from typing import Any
 from kudu_storage._native.base import Disk
 from kudu_storage._native.rows import Snapshot
 from kudu_storage.common.opid import OpId
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import (
     Contradiction,
     InternalError,
@@ -48,13 +49,12 @@ from kudu_storage.fs.files.server_keys import key_for_reading
 from kudu_storage.fs.named_blocks import required_blocks
 from kudu_storage.fs.roots import ServerRoots, server_roots
 from kudu_storage.fs.superblock import READY, Superblock, read_superblock, set_schema, write_superblock
-from kudu_storage.protos import pb
-from kudu_storage.replay.log_replay import Replay, ReplayOptions, run_replay
-from kudu_storage.replay.metadata import load_metadata
-from kudu_storage.replay.recovered_rows import PendingOperation, RecoveredRows, recover_rows
-from kudu_storage.replay.rowsets_on_disk import UNREADABLE
-from kudu_storage.replay.spill import ScratchSpace
 from kudu_storage.table.row_digest import RowDigest
+from kudu_storage.tablet.bootstrap.log_replay import Replay, ReplayOptions, run_replay
+from kudu_storage.tablet.bootstrap.metadata import load_metadata
+from kudu_storage.tablet.bootstrap.recovered_rows import PendingOperation, RecoveredRows, recover_rows
+from kudu_storage.tablet.bootstrap.rowsets_on_disk import UNREADABLE
+from kudu_storage.tablet.bootstrap.spill import ScratchSpace
 from kudu_storage.tablet.maintenance.compaction import MergeInput, RowSetCompaction, RowSetFiles
 from kudu_storage.tablet.maintenance.rowset_writer import RowFeed, WrittenRowSet, flush_mem_rowset, write_rows
 from kudu_storage.tablet.maintenance.scratch import Scratch

@@ -13,10 +13,10 @@ from kudu_storage.fs.blocks import open_block_manager
 from kudu_storage.fs.files.key_providers import ClusterKey, provider_of
 from kudu_storage.fs.files.server_keys import offered
 from kudu_storage.fs.roots import server_roots
-from kudu_storage.replay.log_replay import ReplayOptions
 from kudu_storage.replay.output_directory import SourcePermissions
 from kudu_storage.replay.places import chosen_tablets, data_roots_in
 from kudu_storage.replay.rebuilding import Rebuilding, RebuildProgress, RebuildResult, other_logs_note, require_keys
+from kudu_storage.tablet.bootstrap.log_replay import ReplayOptions
 
 _Path = str | os.PathLike[str]
 

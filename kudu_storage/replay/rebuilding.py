@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Final, Literal, NamedTuple
 
 from kudu_storage.common.hybrid_time import time_text, to_datetime
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import (
     InternalError,
     InvalidArgument,
@@ -23,20 +24,19 @@ from kudu_storage.fs.files.key_providers import KeyProvider
 from kudu_storage.fs.files.layout import TabletFiles
 from kudu_storage.fs.files.server_keys import instance_file_of, key_for_reading, not_encrypted, unlock
 from kudu_storage.fs.superblock import read_superblock
-from kudu_storage.protos import pb
-from kudu_storage.replay.files_version import Attempts, FilesVersion, end_of_log
-from kudu_storage.replay.log_replay import Replay, ReplayOptions, run_replay
-from kudu_storage.replay.metadata import load_metadata
 from kudu_storage.replay.new_log import NewLog, is_plain_log, rebuild_log, write_empty_log
 from kudu_storage.replay.new_tablet import replay_for_new_tablet, with_config, write_new_tablet
 from kudu_storage.replay.output_directory import OutputDirectory, SourcePermissions, open_output
 from kudu_storage.replay.point_in_time import MAYBE_TRUNCATED, LeftOut, left_out_notes
-from kudu_storage.replay.read_replica import ReadReplica
 from kudu_storage.replay.rebuild import Writing, digest_of, rebuild_checked, remove_rebuilt
-from kudu_storage.replay.recovered_rows import settled_rows
-from kudu_storage.replay.report import ReplayReport
-from kudu_storage.replay.rowsets_on_disk import UNREADABLE
-from kudu_storage.replay.spill import ScratchSpace
+from kudu_storage.tablet.bootstrap.files_version import Attempts, FilesVersion, end_of_log
+from kudu_storage.tablet.bootstrap.log_replay import Replay, ReplayOptions, run_replay
+from kudu_storage.tablet.bootstrap.metadata import load_metadata
+from kudu_storage.tablet.bootstrap.read_replica import ReadReplica
+from kudu_storage.tablet.bootstrap.recovered_rows import settled_rows
+from kudu_storage.tablet.bootstrap.report import ReplayReport
+from kudu_storage.tablet.bootstrap.rowsets_on_disk import UNREADABLE
+from kudu_storage.tablet.bootstrap.spill import ScratchSpace
 from kudu_storage.wal.archive.history.continuation import Archive
 from kudu_storage.wal.consumer_positions import consumer_names
 from kudu_storage.wal.lineage import read_truncations

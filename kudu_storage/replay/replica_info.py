@@ -20,10 +20,10 @@ from kudu_storage.fs.blocks import BlockManager
 from kudu_storage.fs.files.layout import TabletFiles
 from kudu_storage.fs.files.pb_container import as_text
 from kudu_storage.fs.superblock import Superblock, read_superblock
-from kudu_storage.replay.rowsets_on_disk import UNREADABLE, age_of_history, named_stores, store_problem
 from kudu_storage.schema.cell_text import row_text
 from kudu_storage.schema.keys import decode_key
 from kudu_storage.schema.schema import Schema
+from kudu_storage.tablet.bootstrap.rowsets_on_disk import UNREADABLE, age_of_history, named_stores, store_problem
 from kudu_storage.tablet.maintenance.compaction import RowSetFiles
 from kudu_storage.tablet.maintenance.delta_policy import DeltaFileFacts, RowSetDeltas
 from kudu_storage.tablet.maintenance.facts import (

@@ -22,8 +22,8 @@ from typing import Any, Final, NamedTuple
 
 from kudu_storage.common.certificate_expiry import WARNING_S
 from kudu_storage.common.limits import CREDENTIALS_BYTES_MAX
+from kudu_storage.common.process.forks import PerProcess
 from kudu_storage.errors import BadFrame, InvalidArgument, ServerNotTrusted, WrongType
-from kudu_storage.process.forks import PerProcess
 from kudu_storage.rpc.negotiation import Credentials, EncryptionPolicy, Identity, ServerTerms, ServerTls
 from kudu_storage.rpc.negotiation.certificates import certificates_of, issuers_of, names_of, validity_of
 from kudu_storage.rpc.negotiation.tls import try_handshake_between

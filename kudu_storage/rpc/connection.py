@@ -19,8 +19,8 @@ import socket
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 
-from kudu_storage.background.blocking import in_daemon_thread
-from kudu_storage.background.tasks import shielded, start_task
+from kudu_storage.common.background.blocking import in_daemon_thread
+from kudu_storage.common.background.tasks import shielded, start_task
 from kudu_storage.errors import (
     BadFrame,
     CallTimeout,

@@ -12,8 +12,8 @@ import socket
 from contextlib import suppress
 from typing import Any, Final
 
-from kudu_storage.background.blocking import in_daemon_thread
-from kudu_storage.background.tasks import shielded, start_task
+from kudu_storage.common.background.blocking import in_daemon_thread
+from kudu_storage.common.background.tasks import shielded, start_task
 
 RESOLVE_AGAIN_S: Final = 1.0
 NEXT_ADDRESS_S: Final = 0.25        # RFC 8305's connection attempt delay

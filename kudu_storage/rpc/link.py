@@ -21,7 +21,7 @@ import struct
 from typing import Any, Final, Protocol
 
 from kudu_storage.common.limits import KIB
-from kudu_storage.process.parent_sockets import keep_from_children
+from kudu_storage.common.process.parent_sockets import keep_from_children
 from kudu_storage.rpc.core._native import Outgoing, Stream
 
 LINGER_S: Final = 1.0

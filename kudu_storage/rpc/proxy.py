@@ -14,8 +14,8 @@ from typing import Any, NamedTuple, Protocol
 
 from google.protobuf.message import DecodeError, Message
 
+from kudu_storage.common.protos import message_class, missing_fields, pool
 from kudu_storage.errors import BadFrame, InvalidArgument
-from kudu_storage.protos import message_class, missing_fields, pool
 from kudu_storage.rpc.connection import Reply
 from kudu_storage.rpc.core.framing import Method, Payload
 

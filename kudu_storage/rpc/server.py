@@ -26,8 +26,9 @@ from dataclasses import replace
 from functools import partial
 from typing import Any, Final
 
-from kudu_storage.background.blocking import in_daemon_thread, in_thread
-from kudu_storage.background.tasks import start_task
+from kudu_storage.common.background.blocking import in_daemon_thread, in_thread
+from kudu_storage.common.background.tasks import start_task
+from kudu_storage.common.process.parent_sockets import keep_from_children
 from kudu_storage.errors import (
     AuthenticationRefused,
     ConnectionLost,
@@ -36,7 +37,6 @@ from kudu_storage.errors import (
     NegotiationFailed,
     RpcError,
 )
-from kudu_storage.process.parent_sockets import keep_from_children
 from kudu_storage.rpc.core._native import Outgoing, Serving
 from kudu_storage.rpc.core.codes import RpcCode
 from kudu_storage.rpc.core.framing import Buffer, encode_error, parse_request

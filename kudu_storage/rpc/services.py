@@ -25,8 +25,8 @@ from typing import Any, Protocol
 
 from google.protobuf.message import DecodeError, Message
 
+from kudu_storage.common.protos import missing_fields
 from kudu_storage.errors import InvalidArgument
-from kudu_storage.protos import missing_fields
 from kudu_storage.rpc.core._native import Request, Requests, serve_alone, serve_only
 from kudu_storage.rpc.core.codes import RpcCode
 from kudu_storage.rpc.core.framing import Buffer, Payload

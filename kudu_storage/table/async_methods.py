@@ -14,9 +14,9 @@ from collections.abc import (
 from typing import Any, Final, Protocol, Self
 
 from kudu_storage._native.rows import ColumnBlock, copied_containers
-from kudu_storage.background.blocking import in_thread
-from kudu_storage.background.tasks import coroutine_function, start_task
 from kudu_storage.common.arguments import seconds
+from kudu_storage.common.background.blocking import in_thread
+from kudu_storage.common.background.tasks import coroutine_function, start_task
 from kudu_storage.common.hybrid_time import hybrid_time_of
 from kudu_storage.common.pacer import Pacer
 from kudu_storage.common.times import Duration

@@ -8,8 +8,8 @@ from typing import Any, Final, NamedTuple
 from kudu_storage._native.rows import Router, RowBatch
 from kudu_storage._native.tablet import cell_value, is_number
 from kudu_storage.common.arguments import items
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import InvalidArgument, WrongType
-from kudu_storage.protos import pb
 from kudu_storage.schema.cell_rules import fitting_value
 from kudu_storage.schema.declarations import position_of_field
 from kudu_storage.schema.raw_cells import any_cell_of

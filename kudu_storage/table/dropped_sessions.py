@@ -6,8 +6,8 @@ writes. Closing its owner, which is a tablet or a client, raises for its operati
 import weakref
 from collections import Counter
 
-from kudu_storage.process.forks import after_fork_in_child
-from kudu_storage.process.process_end import at_process_end, fail_exit
+from kudu_storage.common.process.forks import after_fork_in_child
+from kudu_storage.common.process.process_end import at_process_end, fail_exit
 
 _counts: Counter[weakref.ref[object]] = Counter()
 after_fork_in_child(_counts.clear)

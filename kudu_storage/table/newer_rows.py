@@ -6,7 +6,7 @@ which of their rows have changed meanwhile, also in other processes. Without tha
 from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Any, NamedTuple
 
-from kudu_storage.background.deferred_logging import get_logger
+from kudu_storage.common.background.deferred_logging import get_logger
 from kudu_storage.errors import KuduStorageError
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.table.result import Row

@@ -6,9 +6,9 @@ from google.protobuf.message import DecodeError
 
 from kudu_storage._native.base import bytes_field, varint_field
 from kudu_storage._native.tablet import FailedRow
+from kudu_storage.common.protos import pb
 from kudu_storage.common.varint import encode_varint
 from kudu_storage.errors import BadFormat
-from kudu_storage.protos import pb
 from kudu_storage.table.conditions import EVERY_ROW, HOLD_MS_MAX, INCREMENT, Cells, Condition, Conditions, ExpectedRows
 
 # The extra configuration property that names a table's version column.

@@ -24,12 +24,12 @@ from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any, Final, NamedTuple
 
 from kudu_storage._native.rows import ArrowRows, ArrowStream, RowBatch
-from kudu_storage.background.tasks import shielded, start_task
 from kudu_storage.common.arguments import seconds
+from kudu_storage.common.background.tasks import shielded, start_task
 from kudu_storage.common.limits import MIB, WRITE_ROWS_MAX
+from kudu_storage.common.process.event_loop import running_loop
 from kudu_storage.common.times import Duration
 from kudu_storage.errors import KuduStorageError
-from kudu_storage.process.event_loop import running_loop
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.operations import WriteOperation
 from kudu_storage.table.row_writes import Outcomes, RowRequest

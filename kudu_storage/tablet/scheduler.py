@@ -43,15 +43,15 @@ from operator import attrgetter
 from typing import Any, Final, get_args
 
 from kudu_storage._native.base import StepCondition, StepLock, interruptible, uninterrupted
-from kudu_storage.background.deferred_logging import get_logger
-from kudu_storage.background.threads import Thread, current_thread
+from kudu_storage.common.background.deferred_logging import get_logger
+from kudu_storage.common.background.threads import Thread, current_thread
 from kudu_storage.common.backoff import backoff_s, doubled_s
+from kudu_storage.common.process.forks import after_fork_in_child
+from kudu_storage.common.process.machine_memory import machine_bytes
+from kudu_storage.common.process.tracebacks import drop_tracebacks
+from kudu_storage.common.process.weak_members import WeakMembers
 from kudu_storage.common.shortages import is_shortage
 from kudu_storage.errors import InternalError, InvalidArgument, KuduStorageError, MemoryBackpressure, TabletClosed
-from kudu_storage.process.forks import after_fork_in_child
-from kudu_storage.process.machine_memory import machine_bytes
-from kudu_storage.process.tracebacks import drop_tracebacks
-from kudu_storage.process.weak_members import WeakMembers
 from kudu_storage.tablet.maintenance import cancellation
 from kudu_storage.tablet.maintenance.facts import MemoryFacts, TabletFacts
 from kudu_storage.tablet.maintenance.op_scores import Kind

@@ -13,7 +13,7 @@ import weakref
 from collections.abc import Iterator
 from typing import Any
 
-from kudu_storage.process.process_end import main_has_ended
+from kudu_storage.common.process.process_end import main_has_ended
 
 _waiting: set[int] = set()          # idents; adding and removing one is one step of the interpreter
 

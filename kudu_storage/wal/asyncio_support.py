@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable
 from typing import Any
 
 from kudu_storage._native.wal import Append, LogWriter
-from kudu_storage.process.event_loop import running_loop
+from kudu_storage.common.process.event_loop import running_loop
 lazy from kudu_storage.wal import log_waiters
 lazy from kudu_storage.wal.blocking_waits import WriterHolder
 lazy from kudu_storage.wal.log_waiters import LoopWaiters, append_in_line

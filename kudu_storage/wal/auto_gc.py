@@ -5,8 +5,8 @@ from collections.abc import Callable
 from typing import Final
 
 from kudu_storage._native.base import Gate
-from kudu_storage.background.deferred_logging import get_logger
-from kudu_storage.background.threads import Thread
+from kudu_storage.common.background.deferred_logging import get_logger
+from kudu_storage.common.background.threads import Thread
 from kudu_storage.errors import KuduStorageError, LogClosed, LogPoisoned
 from kudu_storage.wal.log_gc import automatic_gc
 

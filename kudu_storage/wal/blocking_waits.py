@@ -7,8 +7,8 @@ from typing import Final, Protocol
 
 from kudu_storage._native.base import may_yield
 from kudu_storage._native.wal import Append, LogWriter
+from kudu_storage.common.process.event_waiter import EventWaiter
 from kudu_storage.errors import LogBackpressure, RequestWithdrawn, WaitTimeout
-from kudu_storage.process.event_waiter import EventWaiter
 
 # A wait for room looks again after this time, because entries that fail for lack of space never get written.
 ROOM_POLL_S: Final = 0.05

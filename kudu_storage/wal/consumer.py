@@ -14,7 +14,7 @@ from typing import Final, Protocol, Self
 
 from kudu_storage._native.base import LockFile
 from kudu_storage._native.wal import Entry, seconds_of
-from kudu_storage.background.blocking import withdrawable
+from kudu_storage.common.background.blocking import withdrawable
 from kudu_storage.common.time_limits import limited
 from kudu_storage.common.times import Duration
 from kudu_storage.errors import DiskError, InvalidArgument, LogClosed, NotFound, NotYetWritten, WrongType

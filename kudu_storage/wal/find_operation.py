@@ -2,7 +2,7 @@
 from collections.abc import Iterable
 
 from kudu_storage._native.wal import EntryTally
-from kudu_storage.protos import pb
+from kudu_storage.common.protos import pb
 from kudu_storage.wal.reader import open_segment
 
 

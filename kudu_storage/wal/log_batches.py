@@ -5,7 +5,7 @@ from typing import Any, Final
 from kudu_storage._native.base import bytes_field, varint_field
 from kudu_storage._native.wal import CachedBatch
 from kudu_storage.common.limits import ENTRY_BATCH_BYTES_MAX
-from kudu_storage.protos import pb
+from kudu_storage.common.protos import pb
 
 # A batch of the cache, or the bytes of a LogEntryBatchPB.
 Part = CachedBatch | bytes

@@ -14,6 +14,7 @@ from typing import Any, Final
 
 from kudu_storage._native.wal import Entry, EntryIterator, Extent, LogLookup, LogWriter, Source
 from kudu_storage.common.disk_errors import is_loss
+from kudu_storage.common.process.descriptors import is_scarce
 from kudu_storage.common.shortages import is_shortage
 from kudu_storage.errors import (
     Collected,
@@ -27,7 +28,6 @@ from kudu_storage.errors import (
     NotYetWritten,
     Truncated,
 )
-from kudu_storage.process.descriptors import is_scarce
 from kudu_storage.wal.log_index import read_slots
 from kudu_storage.wal.log_replaced import ReplacedOperations
 from kudu_storage.wal.reader import Segment, open_segment

@@ -21,6 +21,7 @@ from kudu_storage.common import structs
 from kudu_storage.common.disk_errors import disk_errors
 from kudu_storage.common.limits import MIB
 from kudu_storage.common.opid import OpId
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import (
     DiskError,
     InvalidArgument,
@@ -28,7 +29,6 @@ from kudu_storage.errors import (
 )
 from kudu_storage.fs.files.layout import segment_name
 from kudu_storage.fs.files.presence import exists
-from kudu_storage.protos import pb
 from kudu_storage.wal.log_inspection import Found, Scanned, surveyed
 from kudu_storage.wal.log_warnings import warn
 from kudu_storage.wal.manifest import (

@@ -11,9 +11,9 @@ from typing import Any
 
 from kudu_storage._native.base import Disk, compress, crc32c
 from kudu_storage.common.hybrid_time import now
+from kudu_storage.common.protos import pb
 from kudu_storage.fs.files.layout import ARCHIVE_RECORD
 from kudu_storage.fs.files.presence import exists
-from kudu_storage.protos import pb
 from kudu_storage.wal.log_inspection import facts_of
 from kudu_storage.wal.log_recovery import INDEX_MAX, footer_bytes
 from kudu_storage.wal.manifest import record_truncation

@@ -20,8 +20,8 @@ from typing import Any, Final
 
 from kudu_storage._native.base import finalizer
 from kudu_storage._native.wal import Append, FutureQueue, LogWriter, Waiters, resolve
+from kudu_storage.common.process.event_loop import running_loop
 from kudu_storage.errors import LogBackpressure, WaitTimeout
-from kudu_storage.process.event_loop import running_loop
 from kudu_storage.wal.blocking_waits import ROOM_POLL_S, WriterHolder, no_room
 
 _POLL_S: Final = 0.01

@@ -1,5 +1,5 @@
 """Logs the warnings of a log's recovery. It imports logging only then, because a log starts faster without it."""
-lazy from kudu_storage.background.deferred_logging import DEFERRED, get_logger
+lazy from kudu_storage.common.background.deferred_logging import DEFERRED, get_logger
 
 
 def warn(text: str) -> None:

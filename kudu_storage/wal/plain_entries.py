@@ -2,7 +2,7 @@
 import itertools
 from typing import Final
 
-from kudu_storage.protos import pb
+from kudu_storage.common.protos import pb
 from kudu_storage.wal.reader import Segment
 
 _NO_OP: Final = 1       # of kudu.consensus.OperationType

@@ -21,6 +21,7 @@ lazy from google.protobuf.message import DecodeError, Message
 from kudu_storage._native.wal import BatchChunk, EntryTally, SegmentScanner, find_entry_header, read_batch_at
 from kudu_storage.common import structs
 from kudu_storage.common.limits import SEGMENT_HEADER_BYTES_MAX
+from kudu_storage.common.protos import message_class, unknown_fields
 from kudu_storage.errors import (
     BadFormat,
     BlankSegment,
@@ -41,7 +42,6 @@ from kudu_storage.errors import (
 from kudu_storage.fs.files.encryption import HEADER_BYTES, FileCipher, apply_cipher, cipher_of, content_offset, read_at
 from kudu_storage.fs.files.pb_records import undecryptable
 from kudu_storage.fs.files.presence import exists
-from kudu_storage.protos import message_class, unknown_fields
 from kudu_storage.wal.manifest import WAY_OUT, Position
 from kudu_storage.wal.report import Problem, error_class, operations_text
 from kudu_storage.wal.segment_writers import continues

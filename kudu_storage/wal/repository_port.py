@@ -5,7 +5,7 @@ from typing import Protocol, cast
 
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.wal.options import check_types
-lazy from kudu_storage.background.openings import Closable
+lazy from kudu_storage.common.background.openings import Closable
 lazy from kudu_storage.fs.roots import ServerRoots
 
 

@@ -2,10 +2,10 @@
 from typing import Final
 
 from kudu_storage.common.limits import SEGMENT_HEADER_BYTES_MAX
+from kudu_storage.common.protos import pb
 from kudu_storage.common.sizes import whole_number
 from kudu_storage.common.structs import struct
 from kudu_storage.errors import InvalidArgument
-from kudu_storage.protos import pb
 from kudu_storage.schema import types
 from kudu_storage.schema.schema import ColumnSchema, Schema
 from kudu_storage.wal.segment_writers import SegmentWriter

@@ -11,7 +11,7 @@ from typing import NamedTuple
 lazy from google.protobuf.message import DecodeError
 
 from kudu_storage._native.base import crc32c
-from kudu_storage.protos import pb
+from kudu_storage.common.protos import pb
 
 
 class SegmentWriter(NamedTuple):

@@ -5,10 +5,10 @@ A process that is only slow is waited for, so the call has the same result as in
 import time
 from collections.abc import Callable
 
+from kudu_storage.common.process.event_loop import current_loop
+from kudu_storage.common.process.process_state import SILENT_S, STOPPED_S, is_stopped
 from kudu_storage.common.time_limits import given_up_when
 from kudu_storage.errors import WaitTimeout
-from kudu_storage.process.event_loop import current_loop
-from kudu_storage.process.process_state import SILENT_S, STOPPED_S, is_stopped
 
 
 def unless_stopped[T](call: Callable[[], T], holder_pid: Callable[[], int | None], path: str,

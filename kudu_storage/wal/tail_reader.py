@@ -19,12 +19,12 @@ from typing import Any, Final, Protocol
 
 from kudu_storage._native.base import uninterrupted
 from kudu_storage._native.wal import Entry, EntryIterator, LogWriter, seconds_of
-from kudu_storage.background.blocking import in_thread
+from kudu_storage.common.background.blocking import in_thread
 from kudu_storage.common.pacer import Pacer
+from kudu_storage.common.process.event_loop import running_loop
 from kudu_storage.common.time_limits import given_up_when
 from kudu_storage.common.times import Duration
 from kudu_storage.errors import Collected, InvalidArgument, LogClosed, NotYetWritten, WaitTimeout
-from kudu_storage.process.event_loop import running_loop
 from kudu_storage.wal.abandoned import waiting_thread
 from kudu_storage.wal.blocking_waits import wait_written
 from kudu_storage.wal.log_directory import LogDirectory

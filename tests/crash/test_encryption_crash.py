@@ -21,7 +21,7 @@ from kudu_storage.fs.file_system import format_file_system
 from kudu_storage.fs.files import kinds
 from kudu_storage.fs.files.key_providers import ClusterKey, DefaultProvider
 from kudu_storage.fs.roots import server_roots
-from kudu_storage.keys.rotation import rotate_key
+from kudu_storage.tablet.replica.key_rotation import rotate_key
 from kudu_storage.wal.tools.verify import verify
 
 

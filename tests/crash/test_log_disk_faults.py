@@ -17,8 +17,8 @@ from support.wal.stored_faults import FAULTS, inject
 
 from kudu_storage import Log, Tablet, schema_of
 from kudu_storage._native.testing import RecordingDisk
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import DiskError, KuduStorageError, LogPoisoned
-from kudu_storage.protos import pb
 from kudu_storage.wal.archive import log_archive
 from kudu_storage.wal.backup.plain_log import back_up_log
 from kudu_storage.wal.log_recovery import sync_file

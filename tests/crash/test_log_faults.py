@@ -17,8 +17,8 @@ from support.waiting import until
 from kudu_storage import Log
 from kudu_storage._native.testing import RecordingDisk
 from kudu_storage._native.wal import Append
+from kudu_storage.common.protos import message_class
 from kudu_storage.errors import DiskError, KuduStorageError, LogBackpressure, LogPoisoned, NoSpace, NotYetWritten
-from kudu_storage.protos import message_class
 from kudu_storage.tablet.writes.log_messages import no_op_commit
 from kudu_storage.wal.tools.verify import verify
 

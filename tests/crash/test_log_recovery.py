@@ -12,8 +12,8 @@ from support.wal.stored_faults import drop_manifests
 
 from kudu_storage import Log
 from kudu_storage._native.testing import RecordingDisk
+from kudu_storage.common.protos import message_class
 from kudu_storage.errors import CorruptionError, MissingOperations, NotFound
-from kudu_storage.protos import message_class
 from kudu_storage.wal.reader import open_segment
 from kudu_storage.wal.tools.verify import verify
 

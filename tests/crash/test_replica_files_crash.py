@@ -18,8 +18,8 @@ from kudu_storage.fs.file_system import check_file_system
 from kudu_storage.fs.roots import server_roots
 from kudu_storage.fs.superblock import READY
 from kudu_storage.fs.tenancy import open_tenant
-from kudu_storage.local_replica.copy.copied_files import CopiedFiles
-from kudu_storage.local_replica.copy.rules import DELETED, TOMBSTONED, emptied
+from kudu_storage.tablet.replica.copy.copied_files import CopiedFiles
+from kudu_storage.tablet.replica.copy.rules import DELETED, TOMBSTONED, emptied
 
 NEW, LAST = "e" * 32, OpId(3, 77)
 

@@ -17,13 +17,13 @@ from support.tablet.write_requests import SCHEMA, TABLET, alter_request, request
 
 from kudu_storage._native.base import HybridClock
 from kudu_storage._native.testing import RecordingDisk
+from kudu_storage.common.protos import message_class
 from kudu_storage.fs.file_system import format_file_system, server_instance
 from kudu_storage.fs.roots import server_roots
-from kudu_storage.local_replica.replicated import BlockCache
-from kudu_storage.local_replica.replicated.store import ReplicaStore
-from kudu_storage.protos import message_class
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.schema import Schema
+from kudu_storage.tablet.replica.replicated import BlockCache
+from kudu_storage.tablet.replica.replicated.store import ReplicaStore
 from kudu_storage.tablet.stores.limits import RowLimits
 
 pytestmark = pytest.mark.also_encrypted

@@ -21,9 +21,9 @@ from kudu_storage.fs.block_references import live_references
 from kudu_storage.fs.file_system import check_file_system, format_file_system
 from kudu_storage.fs.roots import ServerRoots, server_roots
 from kudu_storage.fs.superblock import read_superblock
-from kudu_storage.local_replica.copy import copied_files
-from kudu_storage.local_replica.copy.copied_files import CopiedFiles
-from kudu_storage.local_replica.copy.held_files import HeldFiles, StoppedReplica
+from kudu_storage.tablet.replica.copy import copied_files
+from kudu_storage.tablet.replica.copy.copied_files import CopiedFiles
+from kudu_storage.tablet.replica.copy.held_files import HeldFiles, StoppedReplica
 
 if TYPE_CHECKING:
     from support.plugins.crash_counts import Counts

@@ -15,11 +15,11 @@ import pytest
 from support.effort import bits_of
 from support.files.containers import CMETA, SUPERBLOCK, container, old_container, one_file, split
 
+from kudu_storage.common.protos import message_class
 from kudu_storage.errors import CorruptionError, KuduStorageError, Truncated
 from kudu_storage.fs import consensus_metadata, superblock
 from kudu_storage.fs.files.pb_container import parse_container, read_single
 from kudu_storage.fs.files.pb_dump import DumpFormat, dump_container
-from kudu_storage.protos import message_class
 
 TYPES = {CMETA: consensus_metadata.TYPE, SUPERBLOCK: superblock.TYPE}
 FORMATS: list[DumpFormat] = ["default", "oneline", "debug", "json", "json_pretty"]

@@ -17,8 +17,8 @@ from kudu_storage.errors import CorruptionError, InternalError, KuduStorageError
 from kudu_storage.fs.block_references import live_references
 from kudu_storage.fs.blocks import open_block_manager
 from kudu_storage.fs.superblock import read_superblock
-from kudu_storage.replay.log_replay import Replay, replay
-from kudu_storage.replay.replayed_tablet import ReplayedTablet
+from kudu_storage.tablet.bootstrap.log_replay import Replay, replay
+from kudu_storage.tablet.bootstrap.replayed_tablet import ReplayedTablet
 
 FLIPS = tries(50)
 SEED = int(os.environ.get("KUDU_STORAGE_SEED", "20"))

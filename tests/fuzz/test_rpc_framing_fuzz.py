@@ -11,8 +11,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from support.effort import tries
 
+from kudu_storage.common.protos import message_class
 from kudu_storage.errors import BadFrame, KuduStorageError
-from kudu_storage.protos import message_class
 from kudu_storage.rpc.core.framing import (
     NEGOTIATE_CALL_ID,
     Frame,

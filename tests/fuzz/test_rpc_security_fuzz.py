@@ -14,8 +14,8 @@ from hypothesis import strategies as st
 from support.effort import some, tries
 from support.rpc.authority import Authority
 
+from kudu_storage.common.protos import message_class
 from kudu_storage.errors import BadFrame, InvalidArgument, RpcError
-from kudu_storage.protos import message_class
 from kudu_storage.rpc import Credentials, EncryptionPolicy
 from kudu_storage.rpc.core.framing import NEGOTIATE_CALL_ID, Frame, FrameReader, encode_error, encode_response
 from kudu_storage.rpc.negotiation import ClientNegotiation, State, Terms

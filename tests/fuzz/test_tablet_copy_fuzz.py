@@ -17,11 +17,11 @@ from support.files.copies import QUICK, filled, new_target, serving
 from kudu_servers.tablet_copy import CopyOptions, copy_tablet
 from kudu_servers.tablet_copy.wire import SERVICE, Chunk, check_piece, decode_piece, encode_piece
 from kudu_storage import Tablet
+from kudu_storage.common.protos import message_class
 from kudu_storage.common.tablet_files import block
 from kudu_storage.errors import CopyRefused, KuduStorageError, RemoteError, RequestRefused
 from kudu_storage.fs.file_system import check_file_system
 from kudu_storage.fs.superblock import read_superblock
-from kudu_storage.protos import message_class
 from kudu_storage.rpc import Method, connect
 from kudu_storage.rpc.services import Request
 

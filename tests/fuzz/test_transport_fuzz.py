@@ -22,8 +22,8 @@ from consensus.transport.configs import change_from, config_from, record_config
 from consensus.transport.names import Names
 from consensus.transport.service import SERVICE
 from kudu_storage.common.opid import OpId
+from kudu_storage.common.protos import message_class
 from kudu_storage.errors import BadFormat, BadFrame, InvalidArgument, RequestRefused
-from kudu_storage.protos import message_class
 from kudu_storage.rpc import Method, connect
 
 A, B = "a" * 32, "b" * 32

@@ -9,11 +9,11 @@ from support.tablet.write_requests import NUMBERED, request_id, write_request
 from support.waiting import in_loop
 
 from consensus.transport.codes import AppStatus
+from kudu_storage.common.protos import message_class
 from kudu_storage.errors import RequestRefused
-from kudu_storage.local_replica.replicated.admission import ROWS_MAX
-from kudu_storage.protos import message_class
 from kudu_storage.rpc.core.framing import Method
 from kudu_storage.schema.row_codec import RowOp
+from kudu_storage.tablet.replica.replicated.admission import ROWS_MAX
 
 
 @pytest.mark.slow

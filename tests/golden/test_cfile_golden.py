@@ -14,6 +14,7 @@ from support.files import cfiles
 
 from kudu_storage._native.stores import BlockSink, CFileReader, CFileWriter, ColumnCursor
 from kudu_storage._native.tablet import BloomReader
+from kudu_storage.common.protos import message_class
 from kudu_storage.errors import (
     BadChecksum,
     CorruptionError,
@@ -22,7 +23,6 @@ from kudu_storage.errors import (
     NewerVersion,
     Unsupported,
 )
-from kudu_storage.protos import message_class
 from kudu_storage.tablet.cfile.block_source import open_column_file
 from kudu_storage.tablet.cfile.dump import value_texts
 

@@ -11,7 +11,7 @@ from kudu_storage._native.rows import RowLayout, Snapshot, checksum
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.fs.blocks import open_block_manager
 from kudu_storage.fs.superblock import read_superblock
-from kudu_storage.replay.log_replay import Replay, replay
+from kudu_storage.tablet.bootstrap.log_replay import Replay, replay
 from kudu_storage.tablet.scans.tablet_scan import scan_stores
 from kudu_storage.tablet.stores.disk_rowset import DiskRowSet
 

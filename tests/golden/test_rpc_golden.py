@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from kudu_storage.protos import message_class
+from kudu_storage.common.protos import message_class
 from kudu_storage.rpc.core.framing import (
     CONNECTION_CONTEXT_CALL_ID,
     NEGOTIATE_CALL_ID,

@@ -16,7 +16,7 @@ from consensus.transport import configs, wire
 from consensus.transport._native import ops_field, split_request
 from consensus.transport.names import Names
 from kudu_storage._native.wal import parse_batch
-from kudu_storage.protos import message_class
+from kudu_storage.common.protos import message_class
 
 CALLS = json.loads((Path(__file__).parent / "transport" / "consensus_calls.json").read_text())
 

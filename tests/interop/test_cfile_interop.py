@@ -17,8 +17,8 @@ from support.real_kudu import oracle
 from kudu_storage._native.base import Disk
 from kudu_storage._native.rows import ColumnBlock
 from kudu_storage._native.stores import BlockSink, BloomWriter, CFileWriter
+from kudu_storage.common.protos import message_class
 from kudu_storage.fs.files.pb_container import write_container
-from kudu_storage.protos import message_class
 from kudu_storage.schema import types
 from kudu_storage.schema.schema import Schema
 from kudu_storage.tablet.cfile.block_source import open_column_file

@@ -17,9 +17,9 @@ from support.fixtures import NO_RECORDINGS, fixtures_root, recorded
 
 from kudu_storage._native.rows import ColumnBlock, RowLayout, Snapshot, checksum
 from kudu_storage._native.stores import CFileReader, ColumnCursor, DeltaApplier, DeltaRun, DeltaStats
+from kudu_storage.common.protos import message_class
 from kudu_storage.fs.files.pb_container import read_container, read_single
 from kudu_storage.fs.superblock import TYPE, from_message
-from kudu_storage.protos import message_class
 from kudu_storage.schema.schema import ColumnSchema, Schema
 
 CASE = "many-rowsets-kill9"

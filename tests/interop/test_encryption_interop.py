@@ -18,7 +18,7 @@ from kudu_storage.errors import DiskError, KuduStorageError
 from kudu_storage.fs.files.key_providers import DefaultProvider
 from kudu_storage.fs.roots import server_roots
 from kudu_storage.fs.superblock import read_superblock
-from kudu_storage.keys.rotation import rotate_key
+from kudu_storage.tablet.replica.key_rotation import rotate_key
 from kudu_storage.wal.tools.verify import verify
 
 COLUMNS = [{"column_name": "key", "column_type": "INT64", "is_nullable": False},

@@ -10,7 +10,7 @@ import pytest
 from support.files import truth
 from support.fixtures import NO_RECORDINGS, fixtures_root
 
-from kudu_storage.replay.log_replay import replay
+from kudu_storage.tablet.bootstrap.log_replay import replay
 
 
 def cases() -> list[Any]:

@@ -15,6 +15,7 @@ from support.fixtures import NO_RECORDINGS, fixtures_root
 from support.real_kudu import oracle
 
 from kudu_storage.cli.local_replica.command import local_replica
+from kudu_storage.common.protos import message_class
 from kudu_storage.errors import KuduStorageError
 from kudu_storage.fs.consensus_metadata import TYPE as CMETA_TYPE
 from kudu_storage.fs.consensus_metadata import read_consensus_metadata, write_consensus_metadata
@@ -22,7 +23,6 @@ from kudu_storage.fs.files.pb_container import container_bytes, write_container,
 from kudu_storage.fs.files.pb_dump import DumpFormat, dump_container
 from kudu_storage.fs.instance import Instance, write_instance
 from kudu_storage.fs.superblock import read_superblock, write_superblock
-from kudu_storage.protos import message_class
 
 FORMATS: tuple[DumpFormat, ...] = get_args(DumpFormat)
 ROOT = fixtures_root()

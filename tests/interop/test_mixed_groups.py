@@ -12,7 +12,7 @@ from support.waiting import wait_until
 from consensus.raft.progress import Health
 from consensus.transport.addresses import split_address
 from consensus.transport.service import SERVICE
-from kudu_storage.protos import message_class
+from kudu_storage.common.protos import message_class
 from kudu_storage.rpc import Proxy, connect
 
 # Tests say who leads: a server that is slow for a moment must not change that.

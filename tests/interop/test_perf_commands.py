@@ -86,6 +86,6 @@ def test_a_load_fails_if_a_writer_thread_runs_out_of_memory(cluster, monkeypatch
     def fail(*_, **__):
         raise MemoryError
 
-    monkeypatch.setattr("kudu_storage.admin.load.write_frame", fail)
+    monkeypatch.setattr("kudu_storage.client.admin.load.write_frame", fail)
     done = run_ours("perf", "loadgen", cluster.master_address, "-table_name=ours", "-num_threads=1")
     assert done.returncode == 1 and "writer thread 0 failed: MemoryError" in done.stderr

@@ -17,8 +17,8 @@ from kudu_servers.local import LocalCluster
 from kudu_servers.local.tables import create_table, schema_of
 from kudu_storage import Tablet
 from kudu_storage.errors import KuduNotSupported
-from kudu_storage.query import planner
-from kudu_storage.query.connection import connect
+from kudu_storage.table.sql import planner
+from kudu_storage.table.sql.connection import connect
 
 pytestmark = pytest.mark.simulated_servers
 pyarrow = pytest.importorskip("pyarrow")

@@ -21,11 +21,11 @@ from support.wal.typed_entries import commit, replicate
 from kudu_storage import Log
 from kudu_storage._native.base import Disk
 from kudu_storage._native.rows import RowLayout, Snapshot, checksum
+from kudu_storage.common.protos import message_class
 from kudu_storage.fs.blocks import open_block_manager
 from kudu_storage.fs.blocks.directories import create_directories
 from kudu_storage.fs.consensus_metadata import TYPE as CMETA_TYPE
 from kudu_storage.fs.consensus_metadata import write_consensus_metadata
-from kudu_storage.protos import message_class
 from kudu_storage.replay import replay
 from kudu_storage.schema.schema import Schema
 from kudu_storage.tablet.maintenance.rowset_writer import flush_mem_rowset

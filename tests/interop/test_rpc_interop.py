@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 from support.real_kudu import oracle
 
+from kudu_storage.common.protos import message_class
 from kudu_storage.errors import NoSuchMethod, RemoteError, RequestRefused
-from kudu_storage.protos import message_class
 from kudu_storage.rpc import (
     CallOptions,
     Method,

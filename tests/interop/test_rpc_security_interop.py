@@ -17,8 +17,8 @@ from support.rpc.conversation import GENERIC, talk
 from support.servers.master_responses import connect_response
 from support.waiting import wait_until
 
+from kudu_storage.common.protos import message_class
 from kudu_storage.errors import AuthenticationRefused, ServerNotTrusted, TlsRequired, TokenRefused
-from kudu_storage.protos import message_class
 from kudu_storage.rpc import Channel, ConnectionOptions, Credentials, EncryptionPolicy, Proxy, RpcCode
 from kudu_storage.rpc.connection import ClientConnection
 

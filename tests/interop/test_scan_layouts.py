@@ -13,7 +13,7 @@ from support.tablet.scanned_table import every_type, new_scan, record, write
 import kudu_storage.client as client
 from kudu_storage import Tablet
 from kudu_storage._native.rows import ColumnBlock, decode_columnar, decode_rowwise
-from kudu_storage.protos import message_class
+from kudu_storage.common.protos import message_class
 from kudu_storage.rpc import CallOptions, Proxy, connect
 from kudu_storage.tablet.scans.scanner import Scanner
 from kudu_storage.tablet.scans.wire_blocks import Blocks, ColumnarResponses, RowwiseResponses

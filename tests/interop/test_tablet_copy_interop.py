@@ -30,7 +30,7 @@ from kudu_storage.fs.consensus_metadata import Peer, rewrite_config
 from kudu_storage.fs.file_system import format_file_system, server_instance
 from kudu_storage.fs.files.layout import CONSENSUS_META
 from kudu_storage.fs.roots import ServerRoots, server_roots
-from kudu_storage.replay.log_replay import replay_files
+from kudu_storage.tablet.bootstrap.log_replay import replay_files
 
 OPTIONS = {"segment_size": "64KiB", "rowset_size": 6000, "maintenance": "manual"}
 Rows = dict[int, tuple[str | None, int, int | None]]

@@ -12,7 +12,7 @@ from support.taking_turns import ours, people, running, theirs, write_some
 
 from kudu_storage import Tablet
 from kudu_storage.errors import DirectoryLocked, RowErrors
-from kudu_storage.local_replica.lifecycle.read_times import FILE
+from kudu_storage.tablet.replica.lifecycle.read_times import FILE
 from kudu_storage.wal.tools.verify import verify
 
 

@@ -21,7 +21,7 @@ from consensus.transport import Endpoint, LogBatches
 from consensus.transport.configs import config_from
 from consensus.transport.service import SERVICE
 from kudu_storage.common.opid import OpId
-from kudu_storage.protos import message_class
+from kudu_storage.common.protos import message_class
 from kudu_storage.rpc import Proxy, connect
 from kudu_storage.rpc.connection import ClientConnection
 

@@ -13,8 +13,8 @@ from support.wal import wal_format as spec
 from support.wal.random_log import random_log
 
 from kudu_storage import Log
+from kudu_storage.common.protos import message_class
 from kudu_storage.errors import KuduStorageError
-from kudu_storage.protos import message_class
 from kudu_storage.schema import types
 from kudu_storage.schema.row_codec import RowOp, encode_row_operations
 from kudu_storage.schema.schema import ColumnSchema, Schema

@@ -23,8 +23,8 @@ from support.tablet.write_requests import (
 from support.waiting import Seldom, in_loop, until_result
 
 from consensus.transport.addresses import split_address
+from kudu_storage.common.protos import message_class
 from kudu_storage.errors import RemoteError, ServerTooBusy
-from kudu_storage.protos import message_class
 from kudu_storage.rpc import Channel
 from kudu_storage.rpc.proxy import CallOptions, Proxy, typed_method
 from kudu_storage.schema.row_codec import RowOp

@@ -13,7 +13,7 @@ from kudu_servers.local import LocalCluster
 from kudu_servers.local.tables import schema_of
 from kudu_storage.client import aio
 from kudu_storage.errors import RowExists
-from kudu_storage.query.scannable import Scannable
+from kudu_storage.table.sql.scannable import Scannable
 
 pytestmark = pytest.mark.simulated_servers
 SCHEMA = schema_of({"id": "int64 key", "text": "string"})

@@ -21,8 +21,9 @@ from support.waiting import wait_until
 
 import kudu_storage.client as kudu
 from kudu_servers.local.tables import create_table
-from kudu_storage.backup import backing_up, backup_table, restore_table, restoring, snapshots
-from kudu_storage.backup.parts import PartWriter
+from kudu_storage.backup import backup_table, restore_table
+from kudu_storage.client.backup import backing_up, restoring, snapshots
+from kudu_storage.client.backup.parts import PartWriter
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.cluster import Cluster
 from kudu_storage.client.cluster.tablet_scan import TabletScan

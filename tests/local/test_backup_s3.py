@@ -20,10 +20,11 @@ from support.servers.s3 import ACCESS_KEY, create_versioned_bucket, limited_addr
 from support.waiting import wait_until
 
 from kudu_servers.local.tables import create_table
-from kudu_storage.backup import backup_table, restore_table, uploading
-from kudu_storage.backup.inventory import examine
-from kudu_storage.backup.layout import METADATA
-from kudu_storage.backup.staging import staging_in
+from kudu_storage.backup import backup_table, restore_table
+from kudu_storage.client.backup import uploading
+from kudu_storage.client.backup.inventory import examine
+from kudu_storage.client.backup.layout import METADATA
+from kudu_storage.client.backup.staging import staging_in
 from kudu_storage.errors import CorruptionError, DirectoryLocked, DiskError
 from kudu_storage.fs.object_stores import calls, paths
 from kudu_storage.fs.object_stores.paths import root_of

@@ -14,15 +14,15 @@ from support.waiting import WAIT_S, in_loop, wait_until
 
 import kudu_storage.client as kudu
 from kudu_servers.local import LocalCluster
-from kudu_storage.backup.definition import definition_of
 from kudu_storage.changes import Checkpoint, RangeAdded, RangeDropped, SchemaChanged, Upserted
 from kudu_storage.client import aio
+from kudu_storage.client.backup.definition import definition_of
 from kudu_storage.client.cluster import change_feed, change_watch
 from kudu_storage.client.cluster.change_watch import ChangeWatch
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.tablet_scan import TabletScan
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import CheckpointExpired, InvalidArgument, InvalidCheckpoint, KuduNotFound
-from kudu_storage.protos import pb
 
 pytestmark = pytest.mark.simulated_servers
 pyarrow = pytest.importorskip("pyarrow")

@@ -23,8 +23,8 @@ import kudu_storage.client as kudu
 from kudu_servers.local import LocalCluster
 from kudu_servers.local.tables import create_table
 from kudu_storage import Tablet
-from kudu_storage.background import threads
 from kudu_storage.client import aio
+from kudu_storage.common.background import threads
 from kudu_storage.errors import CalledWithin, WrongLoop
 
 NEVER_MS = 3_600_000

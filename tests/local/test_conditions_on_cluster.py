@@ -20,12 +20,12 @@ from kudu_storage.backup import backup_table, restore_table
 from kudu_storage.changes import Deleted, Upserted
 from kudu_storage.client import aio, batcher
 from kudu_storage.client.cluster import writer
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import ClusterError, ConditionFailed, InvalidArgument, RowExists, RowInvalid, RowNotFound
-from kudu_storage.local_replica.replicated import Proposal
-from kudu_storage.protos import pb
 from kudu_storage.rpc.services import CallRefused
 from kudu_storage.table.conditions import INCREMENT, Condition
 from kudu_storage.table.wire_conditions import conditions_field
+from kudu_storage.tablet.replica.replicated import Proposal
 
 pytestmark = pytest.mark.simulated_servers
 

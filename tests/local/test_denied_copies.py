@@ -9,8 +9,8 @@ from support.servers.roles import as_user, cluster_with_policy
 from support.waiting import wait_until
 
 from kudu_servers.local.tables import create_table
-from kudu_storage.admin.table_copy import CopySettings
-from kudu_storage.backup.following import Follower
+from kudu_storage.client.admin.table_copy import CopySettings
+from kudu_storage.client.backup.following import Follower
 from kudu_storage.errors import ClusterError
 
 pytestmark = pytest.mark.slow

@@ -19,7 +19,7 @@ from support.waiting import wait_until
 import kudu_storage.client as kudu
 from kudu_servers.local import LocalCluster
 from kudu_servers.local.tables import create_table
-from kudu_storage.protos import pb
+from kudu_storage.common.protos import pb
 
 
 def get(server, path):

@@ -18,10 +18,11 @@ from support.waiting import wait_until
 
 import kudu_storage.client as kudu
 from kudu_servers.local.tables import create_table
-from kudu_storage.admin.table_copy import CopySettings
-from kudu_storage.backup import backup_table, copy_state, following
-from kudu_storage.backup.copy_state import StateRow
-from kudu_storage.backup.following import Follower
+from kudu_storage.backup import backup_table
+from kudu_storage.client.admin.table_copy import CopySettings
+from kudu_storage.client.backup import copy_state, following
+from kudu_storage.client.backup.copy_state import StateRow
+from kudu_storage.client.backup.following import Follower
 from kudu_storage.client.cluster.catalog import Catalog
 from kudu_storage.errors import ClusterError, KuduNotSupported, NotFound
 

@@ -17,8 +17,8 @@ from support.waiting import wait_until
 import kudu_storage.client as kudu
 from kudu_servers.local import LocalCluster
 from kudu_servers.local.tables import create_table
-from kudu_storage.admin import rebalancer
-from kudu_storage.admin.membership import Membership
+from kudu_storage.client.admin import rebalancer
+from kudu_storage.client.admin.membership import Membership
 from kudu_storage.client.cluster import statuses
 
 ENGINES = ["ours", pytest.param("real", marks=pytest.mark.interop)]

@@ -24,7 +24,7 @@ from kudu_servers.local.tables import create_table
 from kudu_storage.client.cluster.tablet_scan import TabletScan
 from kudu_storage.client.scan_source import TableSource
 from kudu_storage.errors import InvalidArgument, MissingExtra, ReadOnly, Unsupported
-from kudu_storage.query import connection, duckdb_protocol
+from kudu_storage.table.sql import connection, duckdb_protocol
 
 pytestmark = pytest.mark.simulated_servers
 pyarrow = pytest.importorskip("pyarrow")

@@ -28,8 +28,8 @@ from consensus.raft.inputs import Quiesce, ReadBarrier, Transfer
 from consensus.transport import Endpoint
 from kudu_storage import Log
 from kudu_storage._native.testing import RecordingDisk
+from kudu_storage.common.protos import message_class
 from kudu_storage.errors import ConnectionLost, KuduStorageError, RpcBackpressure
-from kudu_storage.protos import message_class
 from kudu_storage.rpc.connection import Reply, State
 from kudu_storage.rpc.services import LATER, CallRefused
 from sim.stack_node import TIMING, StackLoop

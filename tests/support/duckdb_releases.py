@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from kudu_storage.query import duckdb_protocol
-from kudu_storage.query.spare_cursors import SpareCursors
+from kudu_storage.table.sql import duckdb_protocol
+from kudu_storage.table.sql.spare_cursors import SpareCursors
 
 
 @pytest.fixture(params=["installed", pytest.param("later", marks=pytest.mark.slow)])

@@ -29,7 +29,7 @@ NOT_PRINTED_BY = {
     # A node's catalog is rebuilt from all of its tablets, and only without encryption.
     **dict.fromkeys(("kudu_servers.master.rules.rebuilding:_Table.leave_out_obsolete",
                      "kudu_storage.wal.way_out:KEY_HINT"), ("node recover", "node run")),
-    "kudu_storage.admin.single_server:SingleServer.set_flag": ("test mini_cluster", "tserver decommission"),
+    "kudu_storage.client.admin.single_server:SingleServer.set_flag": ("test mini_cluster", "tserver decommission"),
     "kudu_storage.cli.roots:find_roots": ("local_replica copy_from_local",),
     "kudu_storage.cli.row_files:row_file": ("wal export",),
     # A restore always gives its tablets new identities.

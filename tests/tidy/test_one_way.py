@@ -8,26 +8,26 @@ from tidy.sources import SOURCES, name_of
 
 # A job, the text that betrays another implementation, and the files that may have it.
 JOBS = {
-    "await blocking work: background/blocking.py": (
-        r"run_in_executor\(|(?<!`)asyncio\.to_thread\(", {"background/blocking.py"}),
+    "await blocking work: common/background/blocking.py": (
+        r"run_in_executor\(|(?<!`)asyncio\.to_thread\(", {"common/background/blocking.py"}),
     "limit a wait: asyncio.timeout()": (
         r"(?<!`)asyncio\.wait_for\(", set()),
-    "protect work from a cancellation: background/tasks.py": (r"(?<!`)asyncio\.shield\(", set()),
-    "await another thread's future: background/blocking.py": (
-        r"(?<!`)asyncio\.wrap_future\(", {"background/blocking.py"}),
-    "start a task: background/tasks.py": (r"(?<!`asyncio)\.(create_task|ensure_future)\(", {
-        "background/tasks.py",
-        "admin/checksums.py"}),     # It has a TaskGroup.
-    "run hooks at a fork: process/forks.py": (r"register_at_fork\(", {
-        "process/forks.py",
-        "process/parent_sockets.py",            # It also acts before a fork.
+    "protect work from a cancellation: common/background/tasks.py": (r"(?<!`)asyncio\.shield\(", set()),
+    "await another thread's future: common/background/blocking.py": (
+        r"(?<!`)asyncio\.wrap_future\(", {"common/background/blocking.py"}),
+    "start a task: common/background/tasks.py": (r"(?<!`asyncio)\.(create_task|ensure_future)\(", {
+        "common/background/tasks.py",
+        "client/admin/checksums.py"}),     # It has a TaskGroup.
+    "run hooks at a fork: common/process/forks.py": (r"register_at_fork\(", {
+        "common/process/forks.py",
+        "common/process/parent_sockets.py",            # It also acts before a fork.
         "_native/base/uninterrupted.pyx"}),     # It keeps its own record of the main thread.
-    "keep a value for each process: process/forks.py": (
+    "keep a value for each process: common/process/forks.py": (
         r"setdefault\(\s*os\.getpid\(\)|\[os\.getpid\(\)\]", set()),
     "replace a file durably: fs/files/replacement.py": (r"(rename|os\.replace)\((self\._)?temporary", {
         "fs/files/replacement.py",
         "fs/files/output_file.py",                  # A user's file has the user's permissions, and no Disk.
-        "local_replica/copy/copied_files.py"}),     # It is written over many calls.
+        "tablet/replica/copy/copied_files.py"}),     # It is written over many calls.
     "ask whether a pathlib.Path is there: fs/files/presence.py": (
         r"(?<!entry)(?<!os\.path)\.(exists|is_dir|is_file|is_symlink)(\(\)|,)", {
             "fs/files/presence.py",

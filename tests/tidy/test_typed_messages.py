@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from kudu_storage.protos import pb
+from kudu_storage.common.protos import pb
 
 SAMPLE = '''
-from kudu_storage.protos import pb
+from kudu_storage.common.protos import pb
 
 def use(request: pb.CreateTableRequestPB, response: pb.ListTablesResponsePB) -> None:
     request.num_replicas = len(request.schema.columns[0].name)
@@ -36,7 +36,7 @@ def use(request: pb.CreateTableRequestPB, response: pb.ListTablesResponsePB) -> 
 def test_mypy_finds_exactly_the_wrong_uses_of_messages(tmp_path: Path) -> None:
     pytest.importorskip("mypy", reason="needs the extra `check`")
     stub = Path(pb.__file__).with_suffix(".pyi")
-    package = tmp_path / "kudu_storage/protos"
+    package = tmp_path / "kudu_storage/common/protos"
     package.mkdir(parents=True)
     for directory in (package, package.parent):
         (directory / "__init__.py").touch()

@@ -8,8 +8,8 @@ import sys
 import traceback
 from typing import Final, NoReturn
 
+from kudu_storage.common.process import own_process
 from kudu_storage.errors import KuduStorageError
-from kudu_storage.process import own_process
 lazy from kudu_servers.base.process import run_until_signal
 
 SIGNALS: Final = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGCHLD)      # that the supervisor handles
@@ -26,7 +26,7 @@ def preload() -> None:
             getattr(importlib.import_module(module), name)
         for module in ("kudu_servers.base.process", "encodings.idna"):
             importlib.import_module(module)
-        importlib.import_module("kudu_storage.protos").pool()
+        importlib.import_module("kudu_storage.common.protos").pool()
 
 
 def become(supervisor: int, name: str, command: list[str], environment: dict[str, str], log: str | None) -> NoReturn:

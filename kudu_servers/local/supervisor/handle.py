@@ -15,8 +15,8 @@ from pathlib import Path
 from typing import Any, Final, NoReturn
 
 from kudu_servers.local.supervisor import PACKET_BYTES_MAX, remove_temporary
+from kudu_storage.common.process import own_process
 from kudu_storage.errors import InvalidArgument, ServerFailed
-from kudu_storage.process import own_process
 
 type _Given = tuple[int, str | None, bool]        # the arguments of process.main()
 _RESPONSE_TIMEOUT_S: Final = 120.0

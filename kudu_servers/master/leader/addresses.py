@@ -20,7 +20,7 @@ from kudu_servers.base.heartbeat_extras import put_announced, put_cursor
 from kudu_servers.master.leader.catalog import Catalog, Tablet
 from kudu_servers.master.leader.retrying_tasks import RetryingTasks
 from kudu_servers.master.state.tservers import Occupant, TServer, TServers, duplicate_of
-from kudu_storage.protos import pb
+from kudu_storage.common.protos import pb
 from kudu_storage.rpc.services import CallRefused
 
 _NUMBER_BYTES: Final = 8

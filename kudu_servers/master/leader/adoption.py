@@ -23,7 +23,7 @@ from kudu_servers.master.rules.rebuilding import BEFORE_REBUILD, PLACEHOLDER, fo
 from kudu_servers.master.rules.refusals import MasterRefusal
 from kudu_servers.master.state.sys_catalog import Change, Entry
 from kudu_servers.master.state.tservers import TServer
-from kudu_storage.protos import pb
+from kudu_storage.common.protos import pb
 from kudu_storage.rpc.services import CallRefused
 from kudu_storage.schema.coverage import missing_partitions, overlap, ranges_overlap
 from kudu_storage.schema.partition import Partition, PartitionSchema, RangeHashSchema

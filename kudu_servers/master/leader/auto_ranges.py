@@ -18,8 +18,8 @@ from kudu_servers.master.rules.range_policies import planner_of, stored_policy, 
 from kudu_servers.master.rules.refusals import MasterRefusal
 from kudu_servers.master.state.retention_clocks import clock_warning
 from kudu_servers.master.state.sys_catalog import Entry
-from kudu_storage.admin.ranges.planner import Bounds, Planner
-from kudu_storage.background.blocking import in_thread
+from kudu_storage.client.admin.ranges.planner import Bounds, Planner
+from kudu_storage.common.background.blocking import in_thread
 from kudu_storage.common.retention_clock import STORE_INTERVAL_S, RetentionClock
 
 _INTERVAL_S: Final = 10.0

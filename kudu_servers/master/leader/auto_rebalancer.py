@@ -18,12 +18,12 @@ from kudu_servers.master.leader.term import Leader
 from kudu_servers.master.rules.entries import is_soft_deleted
 from kudu_servers.master.rules.replication import is_fully_replicated, staying
 from kudu_servers.master.rules.reports import Known
-from kudu_storage.admin.rebalancing.layout import TabletLayout
-from kudu_storage.admin.rebalancing.leaders import plan_transfers
-from kudu_storage.admin.rebalancing.machines import Machines
-from kudu_storage.admin.rebalancing.replicas import Goals, Move, plan_moves
-from kudu_storage.admin.rebalancing.schedule import Schedule
-from kudu_storage.background.blocking import in_thread
+from kudu_storage.client.admin.rebalancing.layout import TabletLayout
+from kudu_storage.client.admin.rebalancing.leaders import plan_transfers
+from kudu_storage.client.admin.rebalancing.machines import Machines
+from kudu_storage.client.admin.rebalancing.replicas import Goals, Move, plan_moves
+from kudu_storage.client.admin.rebalancing.schedule import Schedule
+from kudu_storage.common.background.blocking import in_thread
 from kudu_storage.errors import KuduStorageError
 
 _BATCH_SIZE: Final = 1000       # tablets; the event loop runs between two batches

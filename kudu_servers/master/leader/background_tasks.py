@@ -29,7 +29,7 @@ from kudu_servers.master.rules.refusals import MasterRefusal
 from kudu_servers.master.rules.reports import Known
 from kudu_servers.master.state.sys_catalog import Change, Entry
 from kudu_servers.master.state.tservers import TServer
-from kudu_storage.protos import pb
+from kudu_storage.common.protos import pb
 
 _BATCH_SIZE: Final = 500     # replicas or entries; the event loop runs between two batches
 _log = logging.getLogger(__name__)

@@ -19,7 +19,7 @@ from kudu_servers.master.rules.reports import Known
 from kudu_servers.master.rules.tables import for_clients
 from kudu_servers.master.state.retention_clocks import RetentionClocks
 from kudu_servers.master.state.sys_catalog import Change, Entry
-from kudu_storage.protos import pb
+from kudu_storage.common.protos import pb
 from kudu_storage.schema.partition import Partition
 
 _NO_SERVERS: frozenset[bytes] = frozenset()

@@ -26,9 +26,9 @@ from kudu_servers.master.rules.forgetting import with_forgotten_before
 from kudu_servers.master.rules.placement import Candidate, machine_count
 from kudu_servers.master.rules.refusals import MasterError, MasterRefusal, table_not_found
 from kudu_servers.master.state.sys_catalog import Change, Entry, entry_class
-from kudu_storage.background.blocking import in_thread
+from kudu_storage.common.background.blocking import in_thread
 from kudu_storage.common.majority import is_majority
-from kudu_storage.protos import pb
+from kudu_storage.common.protos import pb
 from kudu_storage.rpc.services import CallRefused
 from kudu_storage.schema.rules import NAME_BYTES_MAX
 from kudu_storage.table.wire_conditions import VERSION_COLUMN

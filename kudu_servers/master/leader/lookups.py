@@ -16,7 +16,7 @@ from kudu_servers.master.rules import tables
 from kudu_servers.master.rules.entries import TableState, is_soft_deleted
 from kudu_servers.master.rules.forgetting import forgotten_before
 from kudu_servers.master.rules.refusals import MasterError, MasterRefusal
-from kudu_storage.protos import pb
+from kudu_storage.common.protos import pb
 
 TABLET_IDS_MAX: Final = 10_000      # in one request
 _ANY_REPLICA: Final = 0             # ReplicaTypeFilter

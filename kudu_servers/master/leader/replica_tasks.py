@@ -26,10 +26,10 @@ from kudu_servers.master.rules.replication import ReportedReplica
 from kudu_servers.master.rules.version_columns import version_column_of
 from kudu_servers.master.state.tservers import TServers
 from kudu_storage.common.backoff import doubled_s
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import KuduStorageError
-from kudu_storage.local_replica.copy.rules import DELETED, TOMBSTONED
-from kudu_storage.protos import pb
 from kudu_storage.rpc.services import CallRefused
+from kudu_storage.tablet.replica.copy.rules import DELETED, TOMBSTONED
 
 _ADMIN: Final = "kudu.tserver.TabletServerAdminService"
 # From about this age on, new replicas start elections by themselves. Requesting one later could depose their leader.

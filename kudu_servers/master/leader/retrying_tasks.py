@@ -17,7 +17,7 @@ from kudu_servers.base.generic import printable
 from kudu_servers.base.server import ServerBase
 from kudu_servers.master.leader.signal import Signal
 from kudu_servers.master.state.tservers import TServer, TServers
-from kudu_storage.background.tasks import start_task
+from kudu_storage.common.background.tasks import start_task
 from kudu_storage.common.backoff import backoff_s
 from kudu_storage.errors import ConnectionLost, KuduStorageError
 from kudu_storage.rpc.channel import Channel

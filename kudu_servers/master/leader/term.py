@@ -27,8 +27,8 @@ from kudu_servers.master.rules.version_columns import version_column_of
 from kudu_servers.master.state.retention_clocks import RetentionClocks
 from kudu_servers.master.state.sys_catalog import CLUSTER_ID, Change, Entry, SysCatalog, entry_class
 from kudu_servers.master.state.tservers import TServers
-from kudu_storage.background.blocking import in_thread
-from kudu_storage.protos import pb
+from kudu_storage.common.background.blocking import in_thread
+from kudu_storage.common.protos import pb
 from kudu_storage.schema.partition import Partition
 
 # A write that is in flight when the term ends is usually committed by the next leader. Its caller waits this long for

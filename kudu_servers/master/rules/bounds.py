@@ -9,8 +9,8 @@ from typing import Final, NamedTuple
 from consensus.transport.codes import AppStatus
 from kudu_servers.master.rules.refusals import MasterRefusal
 from kudu_storage.common.limits import ENCODED_KEY_BYTES_MAX
+from kudu_storage.common.protos import enum_name, pb
 from kudu_storage.errors import BadFormat, Contradiction
-from kudu_storage.protos import enum_name, pb
 from kudu_storage.schema.partition import PartitionSchema, bound_rows
 from kudu_storage.schema.row_codec import encode_row_operations, map_columns
 from kudu_storage.schema.schema import ColumnSchema, Schema

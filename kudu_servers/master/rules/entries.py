@@ -5,7 +5,7 @@ from typing import Final
 
 from google.protobuf.message import Message
 
-from kudu_storage.protos import pb
+from kudu_storage.common.protos import pb
 
 TableEntry = pb.SysTablesEntryPB
 TabletEntry = pb.SysTabletsEntryPB

@@ -2,7 +2,7 @@
 
 With it, a client tells a forgotten tablet from a lost one (ForgottenTabletsPB). Kudu's master skips the field.
 """
-from kudu_storage.protos import pb
+from kudu_storage.common.protos import pb
 
 
 def forgotten_before(table: pb.SysTablesEntryPB) -> int | None:

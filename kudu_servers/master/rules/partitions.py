@@ -13,7 +13,7 @@ from typing import Final
 from consensus.transport.codes import AppStatus
 from kudu_servers.master.rules.bounds import LOWER_KINDS, SPLIT_ROW, UPPER_KINDS, put_bounds, read_bounds
 from kudu_servers.master.rules.refusals import MasterError, MasterRefusal, as_invalid_schema, quoted
-from kudu_storage.protos import pb
+from kudu_storage.common.protos import pb
 from kudu_storage.schema.partition import HashDimension, PartitionSchema
 from kudu_storage.schema.partition import RangeHashSchema as Range
 from kudu_storage.schema.schema import Schema

@@ -11,8 +11,8 @@ from typing import Final
 from google.protobuf.message import Message
 
 from kudu_servers.base.generic import printable
-from kudu_storage.admin.privileges.policy import Action, Resource
-from kudu_storage.protos import pb
+from kudu_storage.client.admin.privileges.policy import Action, Resource
+from kudu_storage.common.protos import pb
 from kudu_storage.table.wire_conditions import VERSION_COLUMN
 
 type Need = tuple[Action, Resource]

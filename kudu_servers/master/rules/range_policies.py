@@ -7,11 +7,19 @@ from contextlib import contextmanager, suppress
 from datetime import datetime
 
 from kudu_servers.master.rules.refusals import MasterRefusal
-from kudu_storage.admin.ranges.planner import SKEW_S, Bounds, Planner
-from kudu_storage.admin.ranges.policy import CONFIRMED_TIME, KEEP, PAUSED, STORED, UNIT, parse_policy, policy_configs
+from kudu_storage.client.admin.ranges.planner import SKEW_S, Bounds, Planner
+from kudu_storage.client.admin.ranges.policy import (
+    CONFIRMED_TIME,
+    KEEP,
+    PAUSED,
+    STORED,
+    UNIT,
+    parse_policy,
+    policy_configs,
+)
+from kudu_storage.common.protos import pb
 from kudu_storage.common.times import utc_text
 from kudu_storage.errors import InvalidArgument
-from kudu_storage.protos import pb
 from kudu_storage.schema.partition import PartitionSchema
 from kudu_storage.schema.schema import Schema
 

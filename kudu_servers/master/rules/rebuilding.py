@@ -27,7 +27,7 @@ from kudu_servers.master.rules.forgetting import with_forgotten_before
 from kudu_servers.master.rules.partitions import rules_message
 from kudu_storage.common.limits import COLUMN_ID_MAX
 from kudu_storage.common.majority import is_majority
-from kudu_storage.protos import pb
+from kudu_storage.common.protos import pb
 from kudu_storage.schema.coverage import has_gaps, missing_partitions, ranges_overlap
 from kudu_storage.schema.partition import Partition, PartitionSchema, RangeHashSchema
 from kudu_storage.schema.schema import Schema

@@ -8,7 +8,7 @@ from google.protobuf.message import Message
 from google.protobuf.text_format import MessageToString
 
 from consensus.transport.codes import AppStatus
-from kudu_storage.protos import pb
+from kudu_storage.common.protos import pb
 
 _TEXT_LENGTH_MAX: Final = 2000      # a refusal quotes what it was given, which may be as large as a request
 

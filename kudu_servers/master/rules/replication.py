@@ -15,9 +15,9 @@ from dataclasses import dataclass
 from enum import IntEnum
 from typing import Final, NamedTuple
 
-from kudu_storage.admin.rebalancing.machines import Machines
+from kudu_storage.client.admin.rebalancing.machines import Machines
 from kudu_storage.common.majority import is_majority
-from kudu_storage.protos import pb
+from kudu_storage.common.protos import pb
 
 
 class Health(IntEnum):

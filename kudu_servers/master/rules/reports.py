@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 
 from consensus.transport.configs import PEERS_MAX
 from kudu_servers.master.rules.entries import TabletState, copy_of
-from kudu_storage.protos import pb
+from kudu_storage.common.protos import pb
 
 _RUNNING: Final = 1             # TabletStatePB
 _WITHOUT_DATA: Final = (2, 3)   # TabletDataState: deleted, tombstoned

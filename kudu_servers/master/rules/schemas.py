@@ -11,8 +11,8 @@ from consensus.transport.codes import AppStatus
 from kudu_servers.master.rules.entries import copy_of
 from kudu_servers.master.rules.refusals import MasterError, MasterRefusal, quoted
 from kudu_storage.common.limits import COLUMN_COUNT_MAX, COLUMN_ID_MAX
+from kudu_storage.common.protos import enum_name, pb
 from kudu_storage.errors import InvalidArgument, KuduStorageError
-from kudu_storage.protos import enum_name, pb
 from kudu_storage.schema import rules as schema_rules
 from kudu_storage.schema import types
 from kudu_storage.schema.schema import AUTO_INCREMENTING_NAME, ColumnSchema, Schema

@@ -29,10 +29,10 @@ from kudu_servers.master.rules.range_policies import set_policy, stored_policy
 from kudu_servers.master.rules.refusals import MasterError, MasterRefusal, as_invalid_schema, quoted
 from kudu_servers.master.rules.schemas import Limits
 from kudu_servers.master.rules.version_columns import set_version_column, version_column_of
-from kudu_storage.admin.ranges.planner import Bounds
-from kudu_storage.admin.ranges.policy import PREFIX, UNIT
+from kudu_storage.client.admin.ranges.planner import Bounds
+from kudu_storage.client.admin.ranges.policy import PREFIX, UNIT
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import KuduStorageError
-from kudu_storage.protos import pb
 from kudu_storage.schema.coverage import partitions_of
 from kudu_storage.schema.partition import PartitionSchema, RangeHashSchema
 from kudu_storage.schema.schema import Schema

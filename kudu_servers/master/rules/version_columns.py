@@ -5,8 +5,8 @@ The entry's `extra_config` has the column's ID, so tablets log the setting with 
 from collections.abc import Mapping
 
 from kudu_servers.master.rules.refusals import MasterRefusal
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import InvalidArgument
-from kudu_storage.protos import pb
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.conditions import store_version_column_id, version_column_id, version_column_in
 from kudu_storage.table.wire_conditions import VERSION_COLUMN

@@ -10,10 +10,10 @@ from typing import Final
 from kudu_servers.master.rules.entries import TableState
 from kudu_servers.master.rules.range_policies import stored_policy
 from kudu_servers.master.state.sys_catalog import Entry, SysCatalog
-from kudu_storage.admin.ranges.policy import CONFIRMED_TIME
+from kudu_storage.client.admin.ranges.policy import CONFIRMED_TIME
+from kudu_storage.common.protos import pb
 from kudu_storage.common.retention_clock import STORE_INTERVAL_S, RetentionClock
 from kudu_storage.common.times import utc_text
-from kudu_storage.protos import pb
 
 _DIFFERENCE_S_MAX: Final = 3600
 _BATCH_SIZE: Final = 500            # tables; the event loop runs between two batches

@@ -17,16 +17,16 @@ from kudu_servers.master.rules.refusals import MasterRefusal, not_leading
 from kudu_servers.master.rules.schemas import schema_message
 from kudu_servers.tablet_manager.files import MASTERS_TABLET
 from kudu_servers.tablet_replica.replicated import ReplicatedTablet
-from kudu_storage.background.blocking import in_thread
-from kudu_storage.background.tasks import shielded
+from kudu_storage.common.background.blocking import in_thread
+from kudu_storage.common.background.tasks import shielded
+from kudu_storage.common.protos import message_class, pb
 from kudu_storage.errors import BadFormat
 from kudu_storage.fs.superblock import NOTHING_DURABLE, READY
-from kudu_storage.local_replica.replicated import Proposal
-from kudu_storage.protos import message_class, pb
 from kudu_storage.schema.keys import encode_key
 from kudu_storage.schema.row_codec import RowOp, encode_row_operations
 from kudu_storage.schema.schema import ColumnSchema, Schema
 from kudu_storage.schema.types import BY_NAME
+from kudu_storage.tablet.replica.replicated import Proposal
 from kudu_storage.tablet.scans.scanner import scan_view
 
 

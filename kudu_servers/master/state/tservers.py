@@ -24,11 +24,11 @@ from kudu_servers.base.vitals_wire import Vitals
 from kudu_servers.master.rules.entries import copy_of
 from kudu_servers.master.rules.placement import Candidate
 from kudu_servers.master.rules.refusals import MasterRefusal, quoted
-from kudu_storage.admin.rebalancing.machines import Machines, machine_of
-from kudu_storage.background.blocking import in_thread
+from kudu_storage.client.admin.rebalancing.machines import Machines, machine_of
+from kudu_storage.common.background.blocking import in_thread
+from kudu_storage.common.process.child_output import CommandFailed, output_of
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import InvalidArgument, KuduStorageError
-from kudu_storage.process.child_output import CommandFailed, output_of
-from kudu_storage.protos import pb
 from kudu_storage.rpc.channel import Channel
 from kudu_storage.rpc.proxy import Proxy
 from kudu_storage.rpc.services import CallRefused, Peer

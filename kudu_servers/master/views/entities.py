@@ -9,7 +9,7 @@ from kudu_servers.master.state.sys_catalog import Entry, SysCatalog
 from kudu_servers.master.views.ports import MasterState
 from kudu_servers.master.views.servers import ServerViews, address_text
 from kudu_servers.pages.site import Row, Site, paced
-from kudu_storage.protos import enum_name, pb
+from kudu_storage.common.protos import enum_name, pb
 
 
 def dump_entities(site: Site, manager: MasterState, servers: ServerViews) -> Row:

@@ -6,7 +6,7 @@ from consensus.raft.configuration import Config
 from kudu_servers.master.leader.term import Leader
 from kudu_servers.master.state.tservers import TServers
 from kudu_servers.tablet_replica.replicated import ReplicatedTablet
-from kudu_storage.protos import pb
+from kudu_storage.common.protos import pb
 
 
 class MasterGroup(Protocol):

@@ -8,7 +8,7 @@ from kudu_servers.master.rules.range_policies import planner_of
 from kudu_servers.master.rules.refusals import MasterRefusal
 from kudu_servers.master.state.retention_clocks import clock_warning
 from kudu_servers.pages.site import Row, Sections
-from kudu_storage.admin.ranges.planner import Bounds
+from kudu_storage.client.admin.ranges.planner import Bounds
 from kudu_storage.common.retention_clock import RetentionClock
 
 

@@ -12,8 +12,8 @@ from kudu_servers.master.state.tservers import TServer
 from kudu_servers.master.views.ports import MasterState
 from kudu_servers.pages.metrics import Entity
 from kudu_servers.pages.site import Row, Site
-from kudu_storage.background.tasks import start_task
-from kudu_storage.protos import enum_name, pb
+from kudu_storage.common.background.tasks import start_task
+from kudu_storage.common.protos import enum_name, pb
 
 _GLANCE_S: Final = 0.25
 

@@ -1,4 +1,4 @@
-"""The health of tablets and tables, by the rule of ksck (admin/tablet_health.py), from heartbeats alone.
+"""The health of tablets and tables, by the rule of ksck (client/admin/tablet_health.py), from heartbeats alone.
 
 Catalog entries are replaced and never modified, so the event loop passes them to the web threads without copying.
 """
@@ -13,9 +13,9 @@ from kudu_servers.master.rules.replication import Health
 from kudu_servers.master.state.tservers import TServers
 from kudu_servers.master.views.servers import address_text
 from kudu_servers.pages.site import Row, Site, paced
-from kudu_storage.admin.tablet_health import tablet_health
+from kudu_storage.client.admin.tablet_health import tablet_health
 from kudu_storage.common.majority import is_majority
-from kudu_storage.protos import enum_name, pb
+from kudu_storage.common.protos import enum_name, pb
 from kudu_storage.schema.partition import PartitionSchema
 
 WORST_FIRST: Final = ("UNAVAILABLE", "UNDER_REPLICATED", "RECOVERING", "CREATING", "HEALTHY")

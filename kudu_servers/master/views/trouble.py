@@ -13,8 +13,8 @@ from kudu_servers.master.views.tables import SeenTablet
 from kudu_servers.pages.site import Row
 from kudu_storage.common.certificate_expiry import expiry_warning
 from kudu_storage.common.majority import majority_size
+from kudu_storage.common.protos import pb
 from kudu_storage.common.report_text import counted
-from kudu_storage.protos import pb
 
 WARNING: Final = "WARNING"
 _NAMES_MAX: Final = 3

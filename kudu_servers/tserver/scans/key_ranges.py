@@ -8,7 +8,7 @@ from consensus.transport.codes import TabletError
 from kudu_servers.tserver.scans.projections import asked_columns
 from kudu_servers.tserver.scans.refusals import invalid
 from kudu_servers.tserver.scans.selections import key_bound
-from kudu_storage.protos import pb
+from kudu_storage.common.protos import pb
 from kudu_storage.schema.schema import Schema
 from kudu_storage.tablet.maintenance.rowset_layout import RowSetFacts, stretches
 from kudu_storage.tablet.stores.rows import TabletRows

@@ -16,8 +16,8 @@ from kudu_servers.tserver.scans.selections import VALUE_BYTES, selection_of
 from kudu_storage._native.base import HybridClock
 from kudu_storage.common.hybrid_time import AHEAD_US_MAX
 from kudu_storage.common.limits import KIB
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import InvalidArgument
-from kudu_storage.protos import pb
 from kudu_storage.tablet.scans.served_scan import (
     Form,
     RowFilter,

@@ -9,7 +9,7 @@ from typing import Any, Final
 from consensus.transport.codes import AppStatus, TabletError, TabletRefusal
 from kudu_servers.tserver.scans.refusals import invalid
 from kudu_storage.common.limits import COLUMN_COUNT_MAX, COLUMN_ID_MAX, KIB
-from kudu_storage.protos import pb
+from kudu_storage.common.protos import pb
 from kudu_storage.schema import types
 from kudu_storage.schema.schema import AUTO_INCREMENTING_NAME, ColumnSchema, Schema
 from kudu_storage.tablet.scans.served_scan import DELETED, ScanColumns

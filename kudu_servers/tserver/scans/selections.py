@@ -13,8 +13,8 @@ from consensus.transport.codes import AppStatus, TabletError, TabletRefusal
 from kudu_servers.tserver.scans.projections import IS_DELETED, check_defaults, matching_column
 from kudu_servers.tserver.scans.refusals import bad_spec, invalid
 from kudu_storage.common.limits import MIB
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import BadFormat
-from kudu_storage.protos import pb
 from kudu_storage.schema.keys import decode_key_cell, encode_key_cell
 from kudu_storage.schema.schema import ColumnSchema, Schema
 from kudu_storage.table.predicates import Predicate, PredicateKind, only_key

@@ -39,7 +39,7 @@ from kudu_servers.tserver.scans.scanners import FinishedScan, Outcome, Scanners,
 from kudu_servers.tserver.scans.selections import key_of
 from kudu_storage._native.base import Durations, HybridClock
 from kudu_storage.common.limits import KIB, MIB
-from kudu_storage.protos import message_class, pb
+from kudu_storage.common.protos import message_class, pb
 from kudu_storage.rpc.services import Answer, CallRefused, Handler, Request, Response, parse_message
 from kudu_storage.tablet.scans.served_scan import ScanBatch, ShortScans
 from kudu_storage.tablet.scans.wire_blocks import RowwiseResponse, Sidecar

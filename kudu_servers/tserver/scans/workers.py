@@ -8,8 +8,8 @@ from collections.abc import Callable
 from typing import Any
 
 from kudu_servers.tserver.scans.refusals import READ_ERRORS
-from kudu_storage.background.loop_pool import LoopPool
-from kudu_storage.process.tracebacks import drop_tracebacks
+from kudu_storage.common.background.loop_pool import LoopPool
+from kudu_storage.common.process.tracebacks import drop_tracebacks
 
 
 class Workers:

@@ -14,7 +14,7 @@ replayed, and writes that a leader sent all go this way.
  A6  Limits of sizes are for new writes, which each replica checks against its own, as in Kudu. A write that a log has with its
      COMMIT was taken by a server with limits that no file tells.
  A7  A log that was not synced can lose a COMMIT, and the operations after it, although their rows were flushed. Where that is
-     proven (replay/lost_tail.py), an operation is not applied to a row whose own flushed history has reached its timestamp.
+     proven (tablet/bootstrap/lost_tail.py), an operation is not applied to a row whose own flushed history has reached its timestamp.
      The writes to one row have rising timestamps; the writes to one rowset do not.
  A8  Where the rowsets are not at hand (`is_log_alone`), all rows are those of the MemRowSet. A key that is not there is then
      unknown if operations before the log are missing (judge.J3).

@@ -153,7 +153,7 @@ cdef class LoggedWrites:
         """Map the schema that apply() asked for, whose request is still there."""
         from google.protobuf.message import DecodeError
 
-        from kudu_storage.protos import message_class
+        from kudu_storage.common.protos import message_class
 
         cdef bytes raw = PyBytes_FromStringAndSize(<const char*> self.wanted_schema.data,
                                                    <Py_ssize_t> self.wanted_schema.size)

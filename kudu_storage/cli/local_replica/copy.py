@@ -21,7 +21,7 @@ lazy from kudu_storage.common.addresses import split_host_port
 lazy from kudu_storage.errors import InvalidArgument
 lazy from kudu_storage.fs.file_system import all_roots, server_instance
 lazy from kudu_storage.fs.offline import stopped_server
-lazy from kudu_storage.local_replica.copy.held_files import StoppedReplica
+lazy from kudu_storage.tablet.replica.copy.held_files import StoppedReplica
 
 _PORT: Final = 7050
 _MIB: Final = 1 << 20

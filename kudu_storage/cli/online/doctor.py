@@ -1,4 +1,4 @@
-"""`kudu-storage cluster doctor`: prints the findings of admin/doctor, with commands to paste."""
+"""`kudu-storage cluster doctor`: prints the findings of client/admin/doctor, with commands to paste."""
 import shlex
 import sys
 from collections.abc import Iterator, Sequence
@@ -11,11 +11,11 @@ from kudu_storage.cli.online.command import OnlineCommand
 from kudu_storage.cli.online.connection import Connection, with_connection, with_masters
 from kudu_storage.cli.output import ByteExactOutput
 from kudu_storage.cli.tls_options import TLS_OPTIONS
-lazy from kudu_storage.admin.advice import Command, Step, listed
-lazy from kudu_storage.admin.doctor.diagnosis import diagnose
-lazy from kudu_storage.admin.doctor.examination import examine
-lazy from kudu_storage.admin.doctor.findings import Finding, tables_named
-lazy from kudu_storage.admin.doctor.scrubs import scrub_summary
+lazy from kudu_storage.client.admin.advice import Command, Step, listed
+lazy from kudu_storage.client.admin.doctor.diagnosis import diagnose
+lazy from kudu_storage.client.admin.doctor.examination import examine
+lazy from kudu_storage.client.admin.doctor.findings import Finding, tables_named
+lazy from kudu_storage.client.admin.doctor.scrubs import scrub_summary
 lazy from kudu_storage.client.cluster.addresses import Address
 lazy from kudu_storage.common.report_text import counted
 

@@ -11,7 +11,7 @@ import click
 
 from kudu_storage.cli.online.command import print_error
 from kudu_storage.cli.online.doctor import security_flags, step_lines
-lazy from kudu_storage.admin.undo import UndoLog
+lazy from kudu_storage.client.admin.undo import UndoLog
 lazy from kudu_storage.client.cluster.addresses import Address
 lazy from kudu_storage.errors import KuduStorageError
 

@@ -2,8 +2,9 @@
 from collections.abc import Iterable, Sequence
 from typing import Any
 
-from kudu_storage.admin.checksums import TableChecksums
-from kudu_storage.admin.health import (
+from kudu_storage.cli.online.health_text import SECTIONS, tablet_status
+from kudu_storage.client.admin.checksums import TableChecksums
+from kudu_storage.client.admin.health import (
     Members,
     ReplicaReport,
     Report,
@@ -12,9 +13,8 @@ from kudu_storage.admin.health import (
     TabletHealth,
     TabletReport,
 )
-from kudu_storage.cli.online.health_text import SECTIONS, tablet_status
-from kudu_storage.protos import enum_name
-from kudu_storage.protos.text import plain_dict
+from kudu_storage.common.protos import enum_name
+from kudu_storage.common.protos.text import plain_dict
 
 
 def health_json(report: Report, checksums: TableChecksums | None = None,

@@ -3,8 +3,9 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from itertools import count
 from typing import Final
 
-from kudu_storage.admin.checksums import TableChecksums
-from kudu_storage.admin.health import (
+from kudu_storage.cli.table import table_text
+from kudu_storage.client.admin.checksums import TableChecksums
+from kudu_storage.client.admin.health import (
     FlagReport,
     FlagServers,
     Members,
@@ -16,8 +17,7 @@ from kudu_storage.admin.health import (
     TabletHealth,
     TabletReport,
 )
-from kudu_storage.cli.table import table_text
-from kudu_storage.protos import enum_name
+from kudu_storage.common.protos import enum_name
 
 SECTIONS: Final = ("MASTER_SUMMARIES", "TSERVER_STATES", "TSERVER_SUMMARIES", "VERSION_SUMMARIES", "TABLET_SUMMARIES",
                    "TABLE_SUMMARIES", "SYSTEM_TABLE_SUMMARIES", "CHECKSUM_RESULTS", "TOTAL_COUNT")

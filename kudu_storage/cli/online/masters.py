@@ -14,11 +14,11 @@ from kudu_storage.cli.online.connection import (
 )
 from kudu_storage.cli.online.failure_report import reporting_changes
 from kudu_storage.cli.units import Seconds
-lazy from kudu_storage.admin.advice import Command, Step
-lazy from kudu_storage.admin.master_group import MasterGroup
-lazy from kudu_storage.admin.server_states import all_masters
-lazy from kudu_storage.admin.single_server import SingleServer
 lazy from kudu_storage.cli.online.master_process import MasterProcess
+lazy from kudu_storage.client.admin.advice import Command, Step
+lazy from kudu_storage.client.admin.master_group import MasterGroup
+lazy from kudu_storage.client.admin.server_states import all_masters
+lazy from kudu_storage.client.admin.single_server import SingleServer
 lazy from kudu_storage.client.cluster import statuses
 lazy from kudu_storage.client.cluster.addresses import Address
 lazy from kudu_storage.client.cluster.cluster import Cluster

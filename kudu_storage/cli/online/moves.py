@@ -1,16 +1,16 @@
-"""`kudu-storage cluster moves ...`. The work is in admin/moves.py."""
+"""`kudu-storage cluster moves ...`. The work is in client/admin/moves.py."""
 
 import click
 
 from kudu_storage.cli.online.command import OnlineGroup
 from kudu_storage.cli.online.connection import Connection, with_connection, with_masters
 from kudu_storage.cli.table import FORMATS, table_text
-lazy from kudu_storage.admin.disk_usage import size_of
-lazy from kudu_storage.admin.health import Report
-lazy from kudu_storage.admin.moves import cancel_moves, moves_in_flight, unreadable_tablets
-lazy from kudu_storage.admin.rebalancer import TURN_AUTOMATIC_OFF, inspect, rebalances_automatically
-lazy from kudu_storage.admin.survey import SurveySettings
 lazy from kudu_storage.cli.output import ByteExactOutput
+lazy from kudu_storage.client.admin.disk_usage import size_of
+lazy from kudu_storage.client.admin.health import Report
+lazy from kudu_storage.client.admin.moves import cancel_moves, moves_in_flight, unreadable_tablets
+lazy from kudu_storage.client.admin.rebalancer import TURN_AUTOMATIC_OFF, inspect, rebalances_automatically
+lazy from kudu_storage.client.admin.survey import SurveySettings
 lazy from kudu_storage.client.cluster import statuses
 lazy from kudu_storage.client.cluster.addresses import Address
 lazy from kudu_storage.client.cluster.cluster import Cluster

@@ -9,11 +9,11 @@ from kudu_storage.cli.online.failure_report import reporting_changes
 from kudu_storage.cli.online.scan_options import ScanOptions, column_names, with_scan_options
 from kudu_storage.cli.units import Bytes
 lazy from kudu_storage._native.rows import ColumnBlock
-lazy from kudu_storage.admin.advice import Command, Step
-lazy from kudu_storage.admin.load import Load, Loaded, make_load_table, write_load
-lazy from kudu_storage.admin.table_reader import Wanted, read, reading_of
 lazy from kudu_storage.cli.online.connection import Connected
 lazy from kudu_storage.cli.online.scan_text import print_scan
+lazy from kudu_storage.client.admin.advice import Command, Step
+lazy from kudu_storage.client.admin.load import Load, Loaded, make_load_table, write_load
+lazy from kudu_storage.client.admin.table_reader import Wanted, read, reading_of
 lazy from kudu_storage.client.cluster import statuses
 lazy from kudu_storage.client.cluster.addresses import Address
 lazy from kudu_storage.client.cluster.tables import TableInfo

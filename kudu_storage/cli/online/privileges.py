@@ -3,14 +3,14 @@ import sys
 
 import click
 
-from kudu_storage.admin.privileges.policy import Action
 from kudu_storage.cli.online.command import OnlineGroup, warn
 from kudu_storage.cli.online.connection import Connection, with_connection, with_masters
-lazy from kudu_storage.admin.privileges.policy_file import read_policy
-lazy from kudu_storage.admin.single_server import PRIVILEGES, lacks_service
+from kudu_storage.client.admin.privileges.policy import Action
+lazy from kudu_storage.client.admin.privileges.policy_file import read_policy
+lazy from kudu_storage.client.admin.single_server import PRIVILEGES, lacks_service
 lazy from kudu_storage.client.cluster.addresses import Address
+lazy from kudu_storage.common.protos import pb
 lazy from kudu_storage.errors import ClusterError, Unsupported
-lazy from kudu_storage.protos import pb
 
 
 @click.group("privileges", cls=OnlineGroup)

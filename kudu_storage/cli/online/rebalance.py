@@ -12,10 +12,13 @@ from kudu_storage.cli.online.failure_report import reporting_changes
 from kudu_storage.cli.progress import StatusLine
 from kudu_storage.cli.table import FORMATS
 from kudu_storage.cli.units import Seconds
-lazy from kudu_storage.admin.decommission import Decommission
-lazy from kudu_storage.admin.health import Report, ServerHealth
-lazy from kudu_storage.admin.patterns import name_filter
-lazy from kudu_storage.admin.rebalancer import (
+lazy from kudu_storage.cli.online.rebalance_sizes import size_skew, sizes_text
+lazy from kudu_storage.cli.online.rebalance_text import DistributionText
+lazy from kudu_storage.cli.output import ByteExactOutput
+lazy from kudu_storage.client.admin.decommission import Decommission
+lazy from kudu_storage.client.admin.health import Report, ServerHealth
+lazy from kudu_storage.client.admin.patterns import name_filter
+lazy from kudu_storage.client.admin.rebalancer import (
     TURN_AUTOMATIC_OFF,
     Rebalancer,
     RebalanceSettings,
@@ -25,11 +28,8 @@ lazy from kudu_storage.admin.rebalancer import (
     rebalances_automatically,
     tablets_with_duplicates,
 )
-lazy from kudu_storage.admin.rebalancing.replicas import Goals
-lazy from kudu_storage.admin.survey import SurveySettings
-lazy from kudu_storage.cli.online.rebalance_sizes import size_skew, sizes_text
-lazy from kudu_storage.cli.online.rebalance_text import DistributionText
-lazy from kudu_storage.cli.output import ByteExactOutput
+lazy from kudu_storage.client.admin.rebalancing.replicas import Goals
+lazy from kudu_storage.client.admin.survey import SurveySettings
 lazy from kudu_storage.client.cluster import statuses
 lazy from kudu_storage.client.cluster.addresses import Address
 lazy from kudu_storage.client.cluster.cluster import Cluster

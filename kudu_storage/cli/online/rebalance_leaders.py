@@ -1,10 +1,10 @@
-"""`kudu-storage cluster rebalance_leaders`. The work is in admin/leader_rebalancer.py."""
+"""`kudu-storage cluster rebalance_leaders`. The work is in client/admin/leader_rebalancer.py."""
 
 import click
 
 from kudu_storage.cli.online.command import OnlineCommand
 from kudu_storage.cli.online.connection import Connection, with_connection, with_masters
-lazy from kudu_storage.admin.leader_rebalancer import LeaderBalance, rebalance_leaders
+lazy from kudu_storage.client.admin.leader_rebalancer import LeaderBalance, rebalance_leaders
 lazy from kudu_storage.client.cluster.addresses import Address
 lazy from kudu_storage.common.report_text import counted
 

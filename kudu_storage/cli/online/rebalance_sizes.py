@@ -1,8 +1,8 @@
 """What `cluster rebalance` says about the sizes of the servers' replicas. Kudu's tool has no such report. Pure."""
-from kudu_storage.admin.health import Report
-from kudu_storage.admin.rebalancer import RebalanceSettings, target_usages
-from kudu_storage.admin.rebalancing.sizes import Loads, Usage
 from kudu_storage.cli.table import human_bytes, table_text
+from kudu_storage.client.admin.health import Report
+from kudu_storage.client.admin.rebalancer import RebalanceSettings, target_usages
+from kudu_storage.client.admin.rebalancing.sizes import Loads, Usage
 
 _LARGE_SKEW = 0.5       # of the servers' mean size; it is mentioned even if only counts are to be balanced
 

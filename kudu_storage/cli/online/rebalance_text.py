@@ -2,10 +2,10 @@
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Iterator, Sequence
 
-from kudu_storage.admin.health import Report
-from kudu_storage.admin.rebalancer import RebalanceSettings, layouts_of, locations_of
-from kudu_storage.admin.rebalancing.layout import Group, replicas_by_location
 from kudu_storage.cli.table import table_text
+from kudu_storage.client.admin.health import Report
+from kudu_storage.client.admin.rebalancer import RebalanceSettings, layouts_of, locations_of
+from kudu_storage.client.admin.rebalancing.layout import Group, replicas_by_location
 
 _RULE = "-" * 50 + "\n"
 

@@ -10,13 +10,13 @@ from kudu_storage.cli.online.connection import TABLET_SERVER_ADDRESS, Connection
 from kudu_storage.cli.output import ByteExactOutput
 from kudu_storage.cli.unsafe import announce, with_dry_run
 lazy from kudu_storage._native.rows import kudu_text_pieces
-lazy from kudu_storage.admin.remote_replicas import TOMBSTONED, Prepared, RemoteReplicas, data_state_of, state_of
 lazy from kudu_storage.cli.progress import StatusLine
 lazy from kudu_storage.cli.table import human_bytes
+lazy from kudu_storage.client.admin.remote_replicas import TOMBSTONED, Prepared, RemoteReplicas, data_state_of, state_of
 lazy from kudu_storage.client.cluster import statuses
 lazy from kudu_storage.client.cluster.addresses import Address
 lazy from kudu_storage.client.cluster.cluster import Cluster
-lazy from kudu_storage.protos import enum_name, pb
+lazy from kudu_storage.common.protos import enum_name, pb
 lazy from kudu_storage.schema.cell_text import schema_text
 lazy from kudu_storage.schema.partition import Partition, PartitionSchema
 lazy from kudu_storage.schema.schema import Schema

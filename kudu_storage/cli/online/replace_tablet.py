@@ -6,11 +6,11 @@ import click
 from kudu_storage.cli.online.command import OnlineCommand
 from kudu_storage.cli.online.connection import Connection, with_connection, with_masters
 from kudu_storage.cli.unsafe import announce, with_dry_run
-lazy from kudu_storage.admin.survey import SurveySettings, survey_tablet
+lazy from kudu_storage.client.admin.survey import SurveySettings, survey_tablet
 lazy from kudu_storage.client.cluster.addresses import Address
 lazy from kudu_storage.client.cluster.cluster import Cluster
+lazy from kudu_storage.common.protos import pb
 lazy from kudu_storage.errors import ClusterError, KuduNotFound
-lazy from kudu_storage.protos import pb
 
 # The tablet's servers are probably gone, and are asked only for the sake of a warning.
 _SURVEY_TIMEOUT_S_MAX: Final = 5.0

@@ -7,11 +7,11 @@ import subprocess
 from collections.abc import Iterable, Sequence
 from typing import Final
 
-from kudu_storage.admin.restarts.rolling import Target
+from kudu_storage.client.admin.restarts.rolling import Target
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.deadlines import Deadline
+from kudu_storage.common.process.process_tree import end_process_tree
 from kudu_storage.errors import InvalidArgument, NotFound
-from kudu_storage.process.process_tree import end_process_tree
 
 _PLACEHOLDER: Final = re.compile(r"(?<!\$)\{(\w+)\}")       # `${name}` belongs to a shell
 # A tablet server chooses its own host name and UUID, and ssh hands its arguments to a shell.

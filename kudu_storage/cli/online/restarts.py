@@ -1,4 +1,4 @@
-"""`kudu-storage cluster ok_to_stop` and `rolling_restart`. The work is in admin/restarts."""
+"""`kudu-storage cluster ok_to_stop` and `rolling_restart`. The work is in client/admin/restarts."""
 import shlex
 import sys
 from collections.abc import Iterable
@@ -11,14 +11,14 @@ from kudu_storage.cli.online.doctor import escaped
 from kudu_storage.cli.online.failure_report import reporting_changes
 from kudu_storage.cli.online.rebalance_leaders import print_balance
 from kudu_storage.cli.units import Seconds
-lazy from kudu_storage.admin import leader_rebalancer
-lazy from kudu_storage.admin.advice import listed
-lazy from kudu_storage.admin.doctor.examination import examine_for_restart
-lazy from kudu_storage.admin.health import require_complete
-lazy from kudu_storage.admin.restarts.majorities import Majorities
-lazy from kudu_storage.admin.restarts.names import servers_named
-lazy from kudu_storage.admin.restarts.rolling import RestartSettings, RollingRestart
 lazy from kudu_storage.cli.online.restart_command import commands_for, run_command
+lazy from kudu_storage.client.admin import leader_rebalancer
+lazy from kudu_storage.client.admin.advice import listed
+lazy from kudu_storage.client.admin.doctor.examination import examine_for_restart
+lazy from kudu_storage.client.admin.health import require_complete
+lazy from kudu_storage.client.admin.restarts.majorities import Majorities
+lazy from kudu_storage.client.admin.restarts.names import servers_named
+lazy from kudu_storage.client.admin.restarts.rolling import RestartSettings, RollingRestart
 lazy from kudu_storage.client.cluster.addresses import Address
 lazy from kudu_storage.common.report_text import counted
 

@@ -1,4 +1,4 @@
-"""`kudu-storage cluster rotate_ca`. The work is in admin/ca_rotation.py."""
+"""`kudu-storage cluster rotate_ca`. The work is in client/admin/ca_rotation.py."""
 
 import click
 
@@ -7,7 +7,7 @@ from kudu_storage.cli.online.connection import Connection, with_connection, with
 from kudu_storage.cli.online.doctor import escaped
 from kudu_storage.cli.online.failure_report import reporting_changes
 from kudu_storage.cli.units import Seconds
-lazy from kudu_storage.admin.ca_rotation import CaRotation
+lazy from kudu_storage.client.admin.ca_rotation import CaRotation
 lazy from kudu_storage.client.cluster.addresses import Address
 lazy from kudu_storage.client.cluster.cluster import Cluster
 

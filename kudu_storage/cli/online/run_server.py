@@ -4,7 +4,7 @@ from typing import Any
 
 import click
 
-from kudu_storage.process import own_process
+from kudu_storage.common.process import own_process
 lazy from kudu_servers.base.flags import Flag, help_rows
 lazy from kudu_servers.base.process import run_until_signal
 lazy from kudu_servers.master.rules import flags as master_flags

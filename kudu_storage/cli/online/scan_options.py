@@ -7,9 +7,9 @@ from typing import Any, Final
 import click
 
 from kudu_storage.cli.units import Bytes
-lazy from kudu_storage.admin.json_predicates import read_predicates
-lazy from kudu_storage.admin.table_reader import TableReading, Wanted, reading_of
 lazy from kudu_storage.cli.online.connection import Connection
+lazy from kudu_storage.client.admin.json_predicates import read_predicates
+lazy from kudu_storage.client.admin.table_reader import TableReading, Wanted, reading_of
 lazy from kudu_storage.client.cluster.cluster import Cluster
 lazy from kudu_storage.client.cluster.consistency import ReadLevel
 lazy from kudu_storage.client.cluster.tablet_scan import AT_SNAPSHOT, LATEST

@@ -4,9 +4,9 @@ import time
 from typing import Final
 
 lazy from kudu_storage._native.rows import ColumnBlock, kudu_text_pieces
-lazy from kudu_storage.admin.table_reader import TableReading, TabletRead, read
 lazy from kudu_storage.cli.online.command import status_text
 lazy from kudu_storage.cli.online.connection import Connected
+lazy from kudu_storage.client.admin.table_reader import TableReading, TabletRead, read
 lazy from kudu_storage.errors import KuduStorageError
 
 _PIECE_BYTES: Final = 1 << 18

@@ -7,8 +7,8 @@ import click
 
 from kudu_storage.cli.online.command import OnlineCommand, status_text, warn
 from kudu_storage.cli.online.connection import Connection, with_connection, with_masters
-lazy from kudu_storage.admin.single_server import SingleServer
 lazy from kudu_storage.cli.online.server_text import responding
+lazy from kudu_storage.client.admin.single_server import SingleServer
 lazy from kudu_storage.client.cluster import statuses
 lazy from kudu_storage.client.cluster.addresses import Address
 lazy from kudu_storage.client.cluster.cluster import Cluster

@@ -4,7 +4,7 @@ import click
 
 from kudu_storage.cli.online.command import OnlineCommand, OnlineGroup
 from kudu_storage.cli.online.connection import Connection, with_connection, with_masters
-lazy from kudu_storage.admin.server_states import set_maintenance_mode, unregister
+lazy from kudu_storage.client.admin.server_states import set_maintenance_mode, unregister
 lazy from kudu_storage.client.cluster.addresses import Address
 
 _with_uuid = click.argument("uuid", metavar="UUID")

@@ -3,9 +3,9 @@ import time
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any, Final
 
-from kudu_storage.admin.rebalancing.machines import machine_of
+from kudu_storage.client.admin.rebalancing.machines import machine_of
 from kudu_storage.client.cluster import statuses
-from kudu_storage.protos import enum_name, pb
+from kudu_storage.common.protos import enum_name, pb
 
 
 def responding(servers: Iterable[Any], warn: Callable[[str], None]) -> list[Any]:

@@ -24,12 +24,6 @@ from kudu_storage.cli.online.table_rows import export, scan
 from kudu_storage.cli.online.table_stream import changes
 from kudu_storage.cli.table import FORMATS
 from kudu_storage.cli.units import Seconds
-lazy from kudu_storage.admin.json_values import cells_of, read_array
-lazy from kudu_storage.admin.patterns import name_filter
-lazy from kudu_storage.admin.placement import tablets_of
-lazy from kudu_storage.admin.rows import find_row, tablet_of_row
-lazy from kudu_storage.admin.table_description import read_table
-lazy from kudu_storage.admin.table_list import list_tables
 lazy from kudu_storage.cli.json_text import json_text
 lazy from kudu_storage.cli.online.table_text import (
     avro_schema,
@@ -41,10 +35,16 @@ lazy from kudu_storage.cli.online.table_text import (
 )
 lazy from kudu_storage.cli.output import ByteExactOutput
 lazy from kudu_storage.cli.table import table_text
+lazy from kudu_storage.client.admin.json_values import cells_of, read_array
+lazy from kudu_storage.client.admin.patterns import name_filter
+lazy from kudu_storage.client.admin.placement import tablets_of
+lazy from kudu_storage.client.admin.rows import find_row, tablet_of_row
+lazy from kudu_storage.client.admin.table_description import read_table
+lazy from kudu_storage.client.admin.table_list import list_tables
 lazy from kudu_storage.client.cluster.addresses import Address
 lazy from kudu_storage.client.cluster.cluster import Cluster
+lazy from kudu_storage.common.protos import enum_name, pb
 lazy from kudu_storage.errors import InvalidArgument
-lazy from kudu_storage.protos import enum_name, pb
 lazy from kudu_storage.schema.cell_text import row_text
 
 with_table_name = click.argument("table_name", metavar="TABLE")

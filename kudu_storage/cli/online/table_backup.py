@@ -12,13 +12,13 @@ from kudu_storage.cli.online.command import OnlineCommand
 from kudu_storage.cli.online.connection import Connection, with_connection, with_masters
 from kudu_storage.common.hybrid_time import to_micros
 from kudu_storage.errors import InvalidArgument, NotFound
-lazy from kudu_storage.backup.backing_up import write_backups
-lazy from kudu_storage.backup.chains import StoredBackup, backups_of
-lazy from kudu_storage.backup.encryption import Keys
-lazy from kudu_storage.backup.layout import time_text
-lazy from kudu_storage.backup.restoring import chain_to_restore, restore_chain
-lazy from kudu_storage.backup.rows import RowCount
 lazy from kudu_storage.cli.progress import RowProgress
+lazy from kudu_storage.client.backup.backing_up import write_backups
+lazy from kudu_storage.client.backup.chains import StoredBackup, backups_of
+lazy from kudu_storage.client.backup.encryption import Keys
+lazy from kudu_storage.client.backup.layout import time_text
+lazy from kudu_storage.client.backup.restoring import chain_to_restore, restore_chain
+lazy from kudu_storage.client.backup.rows import RowCount
 lazy from kudu_storage.client.cluster.addresses import Address
 lazy from kudu_storage.fs.files.key_providers import DefaultProvider
 lazy from kudu_storage.fs.object_stores.paths import Location, root_of

@@ -11,12 +11,12 @@ from kudu_storage.cli.online.table_backup import with_backup_keys, with_director
 from kudu_storage.cli.table import FORMATS, table_text
 from kudu_storage.cli.units import Age
 from kudu_storage.errors import DiskError, KuduStorageError, NotFound
-lazy from kudu_storage.admin.internal_tables import is_internal
-lazy from kudu_storage.backup.checking import Check, Hidden, hidden_tables
-lazy from kudu_storage.backup.encryption import Keys
-lazy from kudu_storage.backup.expiry import Retention, expire_backups, expired_backups
-lazy from kudu_storage.backup.inventory import Entry, State, examine, matching, tables_in
-lazy from kudu_storage.backup.layout import time_text
+lazy from kudu_storage.client.admin.internal_tables import is_internal
+lazy from kudu_storage.client.backup.checking import Check, Hidden, hidden_tables
+lazy from kudu_storage.client.backup.encryption import Keys
+lazy from kudu_storage.client.backup.expiry import Retention, expire_backups, expired_backups
+lazy from kudu_storage.client.backup.inventory import Entry, State, examine, matching, tables_in
+lazy from kudu_storage.client.backup.layout import time_text
 lazy from kudu_storage.client.cluster import statuses
 lazy from kudu_storage.client.cluster.addresses import Address
 lazy from kudu_storage.common.times import duration_text

@@ -8,9 +8,9 @@ import click
 from kudu_storage.cli.online.command import OnlineCommand
 from kudu_storage.cli.online.connection import Connection, Masters, with_connection, with_masters
 from kudu_storage.cli.units import Age
-lazy from kudu_storage.backup.comparing import compare_tables
-lazy from kudu_storage.backup.rows import RowCount
 lazy from kudu_storage.cli.progress import RowProgress
+lazy from kudu_storage.client.backup.comparing import compare_tables
+lazy from kudu_storage.client.backup.rows import RowCount
 lazy from kudu_storage.client.cluster.addresses import Address
 lazy from kudu_storage.common.times import duration_text
 

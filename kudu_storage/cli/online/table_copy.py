@@ -12,13 +12,13 @@ from kudu_storage.cli.online.scan_options import ScanOptions, with_scan_options
 from kudu_storage.cli.online.table_backup import with_backup_keys
 from kudu_storage.cli.units import Bytes
 lazy from kudu_storage._native.rows import ArrowStream, ColumnBlock
-lazy from kudu_storage.admin.table_copy import CopySettings, table_for_copy, throttled
-lazy from kudu_storage.admin.table_reader import TableReading, read
-lazy from kudu_storage.backup.encryption import Keys
 lazy from kudu_storage.cli.online.connection import Connected
 lazy from kudu_storage.cli.online.table_follow import follow_table
 lazy from kudu_storage.cli.progress import RowProgress
+lazy from kudu_storage.client.admin.table_copy import CopySettings, table_for_copy, throttled
+lazy from kudu_storage.client.admin.table_reader import TableReading, read
 lazy from kudu_storage.client.arrow_writes import write_frame
+lazy from kudu_storage.client.backup.encryption import Keys
 lazy from kudu_storage.client.cluster import statuses
 lazy from kudu_storage.client.cluster.addresses import Address
 lazy from kudu_storage.client.cluster.tables import TableInfo

@@ -7,12 +7,12 @@ from typing import Final
 import click
 from click.core import ParameterSource
 
-from kudu_storage.backup.following import Follower
 from kudu_storage.cli.online.command import status_text
 from kudu_storage.cli.progress import StatusLine
-lazy from kudu_storage.admin.table_copy import CopySettings
-lazy from kudu_storage.backup.encryption import Keys
+from kudu_storage.client.backup.following import Follower
 lazy from kudu_storage.cli.online.connection import Connection
+lazy from kudu_storage.client.admin.table_copy import CopySettings
+lazy from kudu_storage.client.backup.encryption import Keys
 lazy from kudu_storage.client.cluster.addresses import Address
 
 # The options of `table copy` that would make the target differ from the source, or that only one pass has a use for.

@@ -8,18 +8,18 @@ import click
 from kudu_storage.cli.file_rows import with_read_options
 from kudu_storage.cli.online.command import OnlineCommand
 from kudu_storage.cli.online.connection import Connection, with_connection, with_masters
-lazy from kudu_storage.admin.soft_deletion import warn_if_soft_deleted
 lazy from kudu_storage.cli.file_rows import in_flags, read_options, show_reading
 lazy from kudu_storage.cli.online.connection import Connected
 lazy from kudu_storage.cli.progress import RowProgress
+lazy from kudu_storage.client.admin.soft_deletion import warn_if_soft_deleted
 lazy from kudu_storage.client.arrow_writes import write_frame
 lazy from kudu_storage.client.cluster.addresses import Address
 lazy from kudu_storage.client.cluster.tables import TableInfo
 lazy from kudu_storage.client.dry_run import destination_of
 lazy from kudu_storage.errors import RowExists, RowFileError
-lazy from kudu_storage.row_files.rows import RowsFromFile, open_rows
 lazy from kudu_storage.table.operations import KINDS
 lazy from kudu_storage.table.outcomes import WriteReport
+lazy from kudu_storage.table.row_files.rows import RowsFromFile, open_rows
 
 # Errors of rows that the cluster refused.
 _SHOWN_MAX: Final = 10

@@ -9,10 +9,10 @@ from kudu_storage.cli.online.command import OnlineCommand, OnlineGroup
 from kudu_storage.cli.online.connection import Connection, with_connection, with_masters
 from kudu_storage.cli.online.table_changes import COMPRESSION, ENCODING, change, with_column, with_table
 from kudu_storage.cli.table import FORMATS
-lazy from kudu_storage.admin.alterations import default_of, set_properties
-lazy from kudu_storage.admin.table_description import COMPRESSIONS, ENCODINGS
 lazy from kudu_storage.cli.output import ByteExactOutput
 lazy from kudu_storage.cli.table import table_text
+lazy from kudu_storage.client.admin.alterations import default_of, set_properties
+lazy from kudu_storage.client.admin.table_description import COMPRESSIONS, ENCODINGS
 lazy from kudu_storage.client.alterer import TableChanges
 lazy from kudu_storage.client.cluster import statuses
 lazy from kudu_storage.client.cluster.addresses import Address

@@ -5,8 +5,8 @@ import click
 from kudu_storage.cli.online.command import OnlineCommand
 from kudu_storage.cli.online.connection import Connection, with_connection, with_masters
 from kudu_storage.cli.online.table_changes import with_table
-lazy from kudu_storage.admin.policy_run import apply_policy
-lazy from kudu_storage.admin.ranges.policy import PREFIX, parse_policy
+lazy from kudu_storage.client.admin.policy_run import apply_policy
+lazy from kudu_storage.client.admin.ranges.policy import PREFIX, parse_policy
 lazy from kudu_storage.client.cluster.addresses import Address
 lazy from kudu_storage.errors import InvalidArgument
 

@@ -11,9 +11,9 @@ from kudu_storage.cli.online.connection import Connection, with_connection, with
 from kudu_storage.cli.online.scan_options import ScanOptions, column_names, with_scan_options
 from kudu_storage.cli.row_files import FORMATS, row_file, with_csv_options, with_strings_as_binary
 lazy from kudu_storage._native.rows import ColumnBlock
-lazy from kudu_storage.admin.table_reader import TableReading, read, rows_expected
 lazy from kudu_storage.cli.online.scan_text import print_scan
 lazy from kudu_storage.cli.progress import RowProgress
+lazy from kudu_storage.client.admin.table_reader import TableReading, read, rows_expected
 lazy from kudu_storage.client.cluster.addresses import Address
 lazy from kudu_storage.client.cluster.cluster import Cluster
 

@@ -11,10 +11,10 @@ from kudu_storage.cli.online.table_backup import BackupTime, Time, chosen_chain,
 from kudu_storage.cli.row_files import with_strings_as_binary
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import CheckpointExpired, InvalidCheckpoint
-lazy from kudu_storage.backup.continuing import checkpoint_after
-lazy from kudu_storage.backup.encryption import Keys
-lazy from kudu_storage.changes.json_lines import json_lines
+lazy from kudu_storage.client.backup.continuing import checkpoint_after
+lazy from kudu_storage.client.backup.encryption import Keys
 lazy from kudu_storage.client.cluster.addresses import Address
+lazy from kudu_storage.table.changes.json_lines import json_lines
 
 _CHECKPOINT_BYTES_MAX: Final = 64 * MIB     # a tablet takes some 45 bytes
 

@@ -2,13 +2,13 @@
 from collections.abc import Iterable, Sequence
 from typing import Any, Final
 
+from kudu_storage.common.protos import enum_name
 from kudu_storage.errors import InvalidArgument
-from kudu_storage.protos import enum_name
 from kudu_storage.schema.cell_text import column_text, debug_text, schema_text
 from kudu_storage.schema.partition import Partition
 from kudu_storage.schema.schema import ColumnSchema, Schema
-lazy from kudu_storage.admin.placement import PlacedReplica, PlacedTablet
-lazy from kudu_storage.admin.table_list import TableEntry
+lazy from kudu_storage.client.admin.placement import PlacedReplica, PlacedTablet
+lazy from kudu_storage.client.admin.table_list import TableEntry
 lazy from kudu_storage.client.cluster.catalog import ListedTable
 lazy from kudu_storage.client.cluster.tables import TableInfo
 

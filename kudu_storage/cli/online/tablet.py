@@ -11,10 +11,10 @@ from kudu_storage.cli.online.failure_report import reporting_changes
 from kudu_storage.cli.online.replace_tablet import unsafe_replace_tablet
 from kudu_storage.cli.table import FORMATS
 from kudu_storage.cli.units import Seconds
-lazy from kudu_storage.admin.membership import Membership, MemberType, NoLeader
-lazy from kudu_storage.admin.table_list import list_tables
 lazy from kudu_storage.cli.output import ByteExactOutput
 lazy from kudu_storage.cli.table import table_text
+lazy from kudu_storage.client.admin.membership import Membership, MemberType, NoLeader
+lazy from kudu_storage.client.admin.table_list import list_tables
 lazy from kudu_storage.client.cluster.addresses import Address
 lazy from kudu_storage.client.cluster.cluster import Cluster
 

@@ -16,14 +16,14 @@ from kudu_storage.cli.table import table_text
 from kudu_storage.cli.unsafe import announce, with_dry_run
 lazy from kudu_servers.master import offline_catalog
 lazy from kudu_servers.master.rules.rebuilding import Rebuilt, Reported, rebuild
-lazy from kudu_storage.admin.health import members_of
-lazy from kudu_storage.admin.remote_replicas import RemoteReplicas, lacks_metadata
-lazy from kudu_storage.admin.single_server import is_unauthorized
+lazy from kudu_storage.client.admin.health import members_of
+lazy from kudu_storage.client.admin.remote_replicas import RemoteReplicas, lacks_metadata
+lazy from kudu_storage.client.admin.single_server import is_unauthorized
 lazy from kudu_storage.client.cluster import statuses
 lazy from kudu_storage.client.cluster.addresses import Address
 lazy from kudu_storage.client.cluster.cluster import Cluster
+lazy from kudu_storage.common.protos import pb
 lazy from kudu_storage.errors import ClusterError, KuduNotAuthorized
-lazy from kudu_storage.protos import pb
 
 _OK = "OK"
 

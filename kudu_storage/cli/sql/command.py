@@ -22,9 +22,9 @@ lazy from kudu_storage.cli.sql.script_text import lines_of, read_lines
 lazy from kudu_storage.cli.sql.session import Session
 lazy from kudu_storage.cli.sql.statements import statements_in
 lazy from kudu_storage.cli.sql.terminal_text import escaped
+lazy from kudu_storage.common.process.extras import import_duckdb
 lazy from kudu_storage.directories import Directories
-lazy from kudu_storage.process.extras import import_duckdb
-lazy from kudu_storage.query.connection import SqlConnection
+lazy from kudu_storage.table.sql.connection import SqlConnection
 
 _FORMATS: Final = ("table", "vertical", "csv", "json", "jsonl", "arrow", "parquet")
 _COMMENTED: Final = re.compile(r"--.*[\r\n]")
@@ -159,7 +159,7 @@ class _Warnings(logging.Handler):
 
 @contextlib.contextmanager
 def _warnings_shown() -> Iterator[None]:
-    logger = logging.getLogger("kudu_storage.directories")
+    logger = logging.getLogger("kudu_storage.embedded.directories")
     logger.addHandler(handler := _Warnings())
     try:
         yield

@@ -9,7 +9,7 @@ lazy import readline
 from kudu_storage.cli.sql.dot_commands import COMMANDS, MODES
 from kudu_storage.cli.sql.names import Names
 from kudu_storage.cli.sql.statements import is_command, split
-from kudu_storage.query.sql_text import Token, fold, tokens_of
+from kudu_storage.table.sql.sql_text import Token, fold, tokens_of
 
 _BEFORE_TABLE: Final = frozenset({"from", "join", "into", "update", "table", "describe", "summarize", "exists"})
 _DELIMITERS: Final = " \t\n(),;=<>+*/|"

@@ -5,7 +5,7 @@ from typing import Final
 
 from kudu_storage.cli.sql.statements import is_command
 from kudu_storage.errors import InvalidArgument
-from kudu_storage.query.sql_text import fold, tokens_of
+from kudu_storage.table.sql.sql_text import fold, tokens_of
 
 MODES: Final = ("table", "vertical", "csv", "json", "jsonl")
 # name -> its argument, psql's name for it, and its help

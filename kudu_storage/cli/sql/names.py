@@ -4,8 +4,8 @@ from collections.abc import Callable, Sequence
 from functools import cached_property
 from typing import Final
 
-from kudu_storage.query.sql_text import fold, quote
-lazy from kudu_storage.query.connection import SqlConnection
+from kudu_storage.table.sql.sql_text import fold, quote
+lazy from kudu_storage.table.sql.connection import SqlConnection
 
 _PLAIN: Final = re.compile(r"[^\W\d]\w*")
 _IMPALA_KEYWORDS: Final = ("upsert", "kudu", "hash", "partitions", "tblproperties", "block_size")

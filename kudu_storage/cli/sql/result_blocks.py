@@ -8,10 +8,10 @@ from dataclasses import replace
 from typing import Any, Final
 
 from kudu_storage._native.rows import ColumnBlock, restored
-from kudu_storage.process.extras import import_pyarrow
-from kudu_storage.query.sql_text import quote
+from kudu_storage.common.process.extras import import_pyarrow
 from kudu_storage.schema.schema import ColumnSchema, Schema
 from kudu_storage.schema.types import BY_NAME
+from kudu_storage.table.sql.sql_text import quote
 
 BATCH_ROWS: Final = 8192
 _WIDE_INTEGER: Final = "DECIMAL(38, 0)"

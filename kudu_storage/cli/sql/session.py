@@ -17,13 +17,13 @@ from kudu_storage.cli.sql.results import Output
 from kudu_storage.cli.sql.script_text import lines_of
 from kudu_storage.cli.sql.statements import Statement, is_command
 from kudu_storage.cli.sql.terminal_text import escaped
+from kudu_storage.common.process.extras import import_duckdb, import_pyarrow
 from kudu_storage.common.report_text import counted
 from kudu_storage.errors import InvalidArgument, KuduStorageError, NotFound, ReadOnly, RowErrors
-from kudu_storage.process.extras import import_duckdb, import_pyarrow
-from kudu_storage.query.interrupts import RecordingHandler, interruptible
-from kudu_storage.query.lost_effects import refuse_lost_object
-from kudu_storage.query.sql_text import Kind, quote, script_of
-lazy from kudu_storage.query.connection import SqlConnection
+from kudu_storage.table.sql.interrupts import RecordingHandler, interruptible
+from kudu_storage.table.sql.lost_effects import refuse_lost_object
+from kudu_storage.table.sql.sql_text import Kind, quote, script_of
+lazy from kudu_storage.table.sql.connection import SqlConnection
 
 _SCAN_FAILED: Final = "Invalid Input Error: reading the Arrow source failed: "      # DuckDB puts it before our errors
 _ROW_ERRORS_MAX: Final = 10

@@ -3,7 +3,7 @@ import re
 from collections.abc import Iterable, Iterator
 from typing import Final, NamedTuple
 
-from kudu_storage.query.sql_text import by_statement, tokens_of
+from kudu_storage.table.sql.sql_text import by_statement, tokens_of
 
 _MAY_END_TOKEN: Final = re.compile(r"""['"`$]|\*/""")      # the end of a quote or of a comment
 _COMMAND: Final = re.compile(r"\s*[.\\]")

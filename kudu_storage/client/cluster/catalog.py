@@ -19,8 +19,8 @@ from kudu_storage.client.cluster.partitioning import Partitions
 from kudu_storage.client.cluster.state import ClusterState
 from kudu_storage.client.cluster.table_changes import TableChange
 from kudu_storage.client.cluster.tables import TableInfo
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import ClusterError, KuduNotAuthorized, KuduNotFound
-from kudu_storage.protos import pb
 from kudu_storage.schema.builder import without_column_ids
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.evolution import Alterations

@@ -1,4 +1,4 @@
-"""The rounds of a change stream on a cluster. Its rules are in changes/rounds.py.
+"""The rounds of a change stream on a cluster. Its rules are in table/changes/rounds.py.
 
 - A round's end is picked before the master lists the tablets, so no tablet with earlier rows is missed.
 - A server matches a scan's columns by name, and its schema may be newer than the one that the master reports during an
@@ -9,9 +9,9 @@
   next call repeats the round.
 - A step that is cancelled loses nothing.
 - Memory holds one batch for each tablet that is being read.
-- Before a round's first event, each of its tablets is checked for lost operations (changes/rounds.py). On our servers
+- Before a round's first event, each of its tablets is checked for lost operations (table/changes/rounds.py). On our servers
   that also shows that it can be read, so a consumer drops no range whose rows cannot be sent again.
-- Nor does a consumer drop the range of a tablet that the catalog has lost (changes/rounds.py).
+- Nor does a consumer drop the range of a tablet that the catalog has lost (table/changes/rounds.py).
 Runs on the event loop.
 """
 import asyncio
@@ -19,8 +19,6 @@ from collections.abc import Iterable
 from dataclasses import dataclass, replace
 from typing import Final
 
-from kudu_storage.changes.iterator import IDLE_CHECKPOINT_S
-from kudu_storage.changes.rounds import Layout, Round, Rounds, diff_schema, newest_column_id
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.change_watch import ChangeWatch, Checked
 from kudu_storage.client.cluster.deadlines import Deadline
@@ -31,6 +29,8 @@ from kudu_storage.client.cluster.tablets import Tablet, TabletMap
 from kudu_storage.client.cluster.vanished_tablets import vanished_tablets
 from kudu_storage.errors import ClusterError, HistoryDiverged, KuduInvalidArgument, KuduNotFound
 from kudu_storage.schema.schema import Schema
+from kudu_storage.table.changes.iterator import IDLE_CHECKPOINT_S
+from kudu_storage.table.changes.rounds import Layout, Round, Rounds, diff_schema, newest_column_id
 lazy from kudu_storage.client.cluster.cluster import Cluster
 
 # How often a waiting stream asks the master for new ranges and schemas.

@@ -1,7 +1,7 @@
 """Asks our tablet servers which tablets have changed, so that a change stream neither polls nor scans the others,
 and which have lost operations.
 
-The RPC is described in protos/kudu_storage/changes.proto. Each server is first sent a Ping that requires the feature,
+The RPC is described in common/protos/kudu_storage/changes.proto. Each server is first sent a Ping that requires the feature,
 and one that declines never sees the RPC.
 
 - A wakeup is only a hint. A tablet is left out of a round only if a replica has said that it is unchanged.
@@ -17,7 +17,6 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
-from kudu_storage.background.tasks import start_task
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.metrics import Metrics
 from kudu_storage.client.cluster.retry_policy import Next, after_call
@@ -25,9 +24,10 @@ from kudu_storage.client.cluster.servers import TABLET_SERVER
 from kudu_storage.client.cluster.tables import TableInfo
 from kudu_storage.client.cluster.tablet_scan import AT_SNAPSHOT, ScanSpec, TabletScan
 from kudu_storage.client.cluster.tablets import Tablet, TabletServer
+from kudu_storage.common.background.tasks import start_task
 from kudu_storage.common.opid import AppliedPoint
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import ClusterError, RequestRefused, RpcError
-from kudu_storage.protos import pb
 from kudu_storage.rpc.proxy import CallOptions
 from kudu_storage.schema.schema import Schema
 lazy from kudu_storage.client.cluster.cluster import Cluster

@@ -20,8 +20,8 @@ from kudu_storage.client.cluster.consistency import ReadLevel
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.servers import CLOCK, TABLET_SERVER, Servers
 from kudu_storage.client.cluster.tablets import ELECTION_PAUSE_S, Locations, Tablet, TabletServer
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import CallTimeout, ClusterError, KuduNotFound, KuduTimedOut, RemoteError, RpcError
-from kudu_storage.protos import pb
 from kudu_storage.rpc.connection import ClientConnection
 from kudu_storage.rpc.proxy import Answer, CallOptions
 

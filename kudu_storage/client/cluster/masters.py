@@ -16,13 +16,14 @@ from typing import Any, Final, NamedTuple
 
 from google.protobuf.message import Message
 
-from kudu_storage.background.tasks import start_task
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.addresses import Address
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.retry_policy import MASTER_NOT_THE_LEADER, Next, after_call, after_master_error
 from kudu_storage.client.cluster.servers import MASTER, Servers
 from kudu_storage.client.cluster.shared_task import SharedTask
+from kudu_storage.common.background.tasks import start_task
+from kudu_storage.common.protos import message_class, pb
 from kudu_storage.errors import (
     CallTimeout,
     ClusterError,
@@ -33,7 +34,6 @@ from kudu_storage.errors import (
     RemoteError,
     RpcError,
 )
-from kudu_storage.protos import message_class, pb
 from kudu_storage.rpc.channel import Channel
 from kudu_storage.rpc.core.codes import code_name
 from kudu_storage.rpc.proxy import CallOptions, Proxy

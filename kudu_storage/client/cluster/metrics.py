@@ -1,7 +1,7 @@
 """The resource metrics that servers report for an operation. Pure."""
 from dataclasses import dataclass, field
 
-from kudu_storage.protos import pb
+from kudu_storage.common.protos import pb
 
 
 @dataclass(slots=True)

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import Final
 
-from kudu_storage.protos import pb
+from kudu_storage.common.protos import pb
 from kudu_storage.schema.schema import Schema
 
 # kudu.RowOperationsPB.Type

@@ -10,8 +10,8 @@ from typing import Final
 
 from kudu_storage.client.cluster import statuses
 from kudu_storage.common.hybrid_time import AHEAD_US_MAX, to_micros
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import ClusterError, RpcError
-from kudu_storage.protos import pb
 lazy from kudu_storage.client.cluster.tablets import Tablet, TabletServer
 
 _REMEMBERED_S: Final = 60.0     # then the latest timestamp is tried again

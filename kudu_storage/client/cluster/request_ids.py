@@ -7,7 +7,7 @@ Runs on the event loop.
 """
 import uuid
 
-from kudu_storage.protos import pb
+from kudu_storage.common.protos import pb
 
 
 class RequestIds:

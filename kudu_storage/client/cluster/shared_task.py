@@ -3,7 +3,7 @@ import asyncio
 from collections.abc import Callable, Coroutine
 from typing import Any
 
-from kudu_storage.background.tasks import shielded, start_task
+from kudu_storage.common.background.tasks import shielded, start_task
 
 
 class SharedTask[T]:

@@ -15,8 +15,8 @@ from kudu_storage.client.cluster.retry_policy import Next, after_call
 from kudu_storage.client.cluster.servers import CLOCK, Servers
 from kudu_storage.client.cluster.tables import TableInfo, table_info
 from kudu_storage.client.cluster.tablets import Locations, Route, Tablet, TabletServer
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import ClusterError, RpcError
-from kudu_storage.protos import pb
 from kudu_storage.rpc.options import ConnectionOptions
 from kudu_storage.rpc.proxy import CallOptions
 

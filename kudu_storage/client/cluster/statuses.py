@@ -1,6 +1,7 @@
 """Converts Kudu's statuses to exceptions, with the texts that Kudu's own clients use. Pure."""
 from typing import Any, Final
 
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import (
     ClusterError,
     KuduAborted,
@@ -10,7 +11,6 @@ from kudu_storage.errors import (
     KuduNotSupported,
     KuduTimedOut,
 )
-from kudu_storage.protos import pb
 
 # kudu.AppStatusPB.ErrorCode
 OK: Final = 0

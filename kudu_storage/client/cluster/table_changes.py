@@ -14,8 +14,8 @@ from typing import Any
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.masters import Masters
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import ClusterError, KuduNotAuthorized, KuduNotFound
-from kudu_storage.protos import pb
 
 
 class TableChange:

@@ -22,7 +22,6 @@ from functools import partial
 from typing import Any, Final
 
 from kudu_storage._native.rows import ColumnBlock
-from kudu_storage.background.tasks import shielded, start_task
 from kudu_storage.client.cluster.attempts import PATIENCE_S
 from kudu_storage.client.cluster.consistency import ASK_FOR_LESS, ReadLevel
 from kudu_storage.client.cluster.deadlines import Deadline
@@ -31,6 +30,7 @@ from kudu_storage.client.cluster.predicate_types import PredicateTypes
 from kudu_storage.client.cluster.tables import TableInfo
 from kudu_storage.client.cluster.tablet_scan import AT_SNAPSHOT, ScanSpec, TabletScan, scan_closed
 from kudu_storage.client.cluster.tablets import Tablet, TabletMap, TabletServer
+from kudu_storage.common.background.tasks import shielded, start_task
 from kudu_storage.errors import KuduNotFound, KuduTimedOut, ServerTooBusy
 from kudu_storage.rpc.proxy import Answer
 from kudu_storage.schema.keys import decode_key, is_greatest_key

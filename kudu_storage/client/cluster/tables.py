@@ -4,7 +4,7 @@ from functools import cached_property, lru_cache
 from typing import Final
 
 from kudu_storage._native.rows import RowBatch
-from kudu_storage.protos import pb
+from kudu_storage.common.protos import pb
 from kudu_storage.schema.builder import without_column_ids
 from kudu_storage.schema.partition import PartitionSchema
 from kudu_storage.schema.schema import Schema

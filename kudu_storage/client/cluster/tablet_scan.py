@@ -30,7 +30,6 @@ from functools import lru_cache
 from typing import Any, Final, NamedTuple
 
 from kudu_storage._native.rows import BlockFilter, ColumnBlock, decode_columnar, decode_rowwise
-from kudu_storage.background.tasks import start_task
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.attempts import PATIENCE_S, Attempt, has_missed_alteration, leads_no_more
 from kudu_storage.client.cluster.consistency import ASK_FOR_LESS, ReadLevel
@@ -43,8 +42,9 @@ from kudu_storage.client.cluster.servers import TABLET_SERVER
 from kudu_storage.client.cluster.tables import TableInfo
 from kudu_storage.client.cluster.tablets import Tablet, TabletServer
 from kudu_storage.client.cluster.wire_predicates import may_match_nan, nan_filters, put_keys, put_predicate
+from kudu_storage.common.background.tasks import start_task
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import CallTimeout, ClusterError, KuduTimedOut, RequestRefused, RpcError, ServerTooBusy
-from kudu_storage.protos import pb
 from kudu_storage.rpc.channel import Channel
 from kudu_storage.rpc.proxy import Answer, CallOptions, Proxy, typed_method
 from kudu_storage.schema.keys import is_greatest_key

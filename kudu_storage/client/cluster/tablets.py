@@ -25,8 +25,8 @@ from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.masters import Masters
 from kudu_storage.client.cluster.shared_task import SharedTask
 from kudu_storage.client.cluster.tables import TableInfo, table_info
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import KuduTimedOut
-from kudu_storage.protos import pb
 from kudu_storage.rpc.channel import Channel
 from kudu_storage.schema.coverage import are_whole_ranges, missing_partitions
 from kudu_storage.schema.partition import BUCKET_BYTES, Partition

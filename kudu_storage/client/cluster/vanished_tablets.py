@@ -16,12 +16,12 @@ from kudu_storage.client.cluster.masters import Leader
 from kudu_storage.client.cluster.retry_policy import Next, after_call
 from kudu_storage.common.hybrid_time import to_micros
 from kudu_storage.common.majority import is_majority
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import RpcError
-from kudu_storage.protos import pb
 from kudu_storage.rpc.proxy import CallOptions
-lazy from kudu_storage.changes.checkpoints import Bounds
 lazy from kudu_storage.client.cluster.cluster import Cluster
 lazy from kudu_storage.client.cluster.tables import TableInfo
+lazy from kudu_storage.table.changes.checkpoints import Bounds
 
 _TABLETS_PER_RPC: Final = 10_000    # our masters' limit
 _RESERVE_FLAG: Final = "metadata_for_deleted_table_and_tablet_reserved_secs"

@@ -3,7 +3,7 @@ from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple
 
 from kudu_storage._native.rows import RoutedRows, RowBatch
-from kudu_storage.protos import pb
+from kudu_storage.common.protos import pb
 from kudu_storage.table.conditions import expected_rows_in
 from kudu_storage.table.wire_conditions import conditions_field, expected_rows_field
 

@@ -12,8 +12,8 @@ Runs on the event loop.
 """
 import asyncio
 
-from kudu_storage.background.tasks import shielded
 from kudu_storage.client.cluster.tablets import TabletMap
+from kudu_storage.common.background.tasks import shielded
 from kudu_storage.errors import ClusterError
 
 

@@ -29,8 +29,8 @@ from kudu_storage.client.cluster.tables import TableInfo
 from kudu_storage.client.cluster.tablets import Route, Tablet, TabletMap, TabletServer
 from kudu_storage.client.cluster.write_conditions import CONDITIONAL_WRITES, BatchConditions, Extra
 from kudu_storage.client.cluster.write_order import WriteOrder, WriteSlot
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import ClusterError, ConditionFailed, InvalidArgument, RequestRefused, RpcError
-from kudu_storage.protos import pb
 from kudu_storage.rpc.connection import Reply
 from kudu_storage.rpc.core.framing import Buffer, Method
 from kudu_storage.table.atomic_batch import not_atomic

@@ -29,7 +29,7 @@ from kudu_storage.tablet.scans.open_scan import Wanted
 from kudu_storage.tablet.scans.scanner import Scanner, ScanOpener
 from kudu_storage.tablet.writes.leader import AnyLeader
 from kudu_storage.wal.log import Log
-lazy from kudu_storage.changes import ChangeStream
+lazy from kudu_storage.table.changes.iterator import ChangeStream
 
 _NO_LIMIT: Final = nullcontext()
 

@@ -4,9 +4,9 @@ from typing import Any, Final
 
 from google.protobuf.message import DecodeError
 
+from kudu_storage.common.protos import pb
 from kudu_storage.embedded.backends.view import FixedRows
 from kudu_storage.errors import BadFormat
-from kudu_storage.protos import pb
 from kudu_storage.table.predicates import Predicate
 from kudu_storage.tablet.scans.tablet_scan import TabletScan
 

@@ -1,4 +1,4 @@
-"""The change stream of an embedded tablet. Its rules are in changes/rounds.py.
+"""The change stream of an embedded tablet. Its rules are in table/changes/rounds.py.
 
 A round reads one view, which also gives its schema, so a schema change cannot race with it. A waiting stream polls the
 tablet's last applied timestamp, which costs writers nothing.
@@ -10,13 +10,13 @@ from typing import Final
 
 from kudu_storage._native.base import uninterrupted
 from kudu_storage._native.rows import ColumnBlock, Snapshot
-from kudu_storage.background.threads import sleep
-from kudu_storage.changes.iterator import IDLE_CHECKPOINT_S, ChangeStream, positive_seconds
-from kudu_storage.changes.rounds import Layout, Round, Rounds, diff_schema
+from kudu_storage.common.background.threads import sleep
 from kudu_storage.common.opid import AppliedPoint
 from kudu_storage.common.times import Duration
 from kudu_storage.errors import InvalidArgument, KuduStorageError
 from kudu_storage.schema.partition import PartitionSchema
+from kudu_storage.table.changes.iterator import IDLE_CHECKPOINT_S, ChangeStream, positive_seconds
+from kudu_storage.table.changes.rounds import Layout, Round, Rounds, diff_schema
 from kudu_storage.tablet.scans.tablet_scan import TabletScan
 from kudu_storage.tablet.stores.ports import ReadClock
 from kudu_storage.tablet.stores.rows import TabletRows

@@ -16,14 +16,14 @@ from kudu_storage.errors import (
     InvalidArgument,
 )
 from kudu_storage.fs.roots import ServerRoots
-from kudu_storage.local_replica.copy.held_files import FileHolder
-from kudu_storage.local_replica.lifecycle.maintained import MaintainedTablet, SchedulerBudget
 from kudu_storage.schema.alterer import SchemaAlterer
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.conditions import version_column_name
 from kudu_storage.table.outcomes import WriteReport
 from kudu_storage.tablet.maintenance.compaction_policy import CompactionPolicy
 from kudu_storage.tablet.maintenance.operations import Done, Maintenance
+from kudu_storage.tablet.replica.copy.held_files import FileHolder
+from kudu_storage.tablet.replica.lifecycle.maintained import MaintainedTablet, SchedulerBudget
 from kudu_storage.tablet.scheduler import Scheduler
 from kudu_storage.tablet.writes.arrow_writes import write_arrow
 from kudu_storage.tablet.writes.leader import AnyLeader
@@ -33,7 +33,7 @@ from kudu_storage.tablet.writes.sole_leader import SoleLeader
 from kudu_storage.tablet.writes.staged_write import StagedWrite
 from kudu_storage.wal.log import Log
 lazy from kudu_storage.embedded.expiry.passes import Expiry
-lazy from kudu_storage.scrub.tablets import tablet_listing
+lazy from kudu_storage.tablet.scrub.tablets import tablet_listing
 lazy from kudu_storage.wal.scrub.store_scrub import start_scrub
 
 

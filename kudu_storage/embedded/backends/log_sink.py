@@ -14,11 +14,11 @@ from typing import Any, Final, Protocol, cast
 
 from kudu_storage._native.base import Disk, StepLock, uninterrupted
 from kudu_storage._native.rows import RowBatch
-from kudu_storage.background.threads import IdleTimer
+from kudu_storage.common.background.threads import IdleTimer
 from kudu_storage.errors import BadFormat, KuduStorageError, LogBackpressure, LogPoisoned, NoSpace, Unsupported
 from kudu_storage.fs.consensus_metadata import ConsensusMetadata, read_consensus_metadata, write_consensus_metadata
-from kudu_storage.local_replica.lifecycle.read_times import ReadTimes
 from kudu_storage.schema.schema import Schema
+from kudu_storage.tablet.replica.lifecycle.read_times import ReadTimes
 from kudu_storage.tablet.stores.ports import LogToken
 from kudu_storage.wal.anchors import Anchor
 from kudu_storage.wal.log import Log

@@ -7,7 +7,7 @@ from kudu_storage.fs.consensus_metadata import read_consensus_metadata
 from kudu_storage.fs.files.layout import TabletFiles
 from kudu_storage.fs.files.presence import exists
 from kudu_storage.fs.superblock import Superblock, read_superblock
-from kudu_storage.local_replica.lifecycle.open_checks import check_superblock
+from kudu_storage.tablet.replica.lifecycle.open_checks import check_superblock
 from kudu_storage.wal.missing_log import LOCK_NAME
 from kudu_storage.wal.reader import list_segments
 

@@ -17,8 +17,8 @@ from functools import partial
 
 from kudu_storage._native.base import Disk, uninterrupted
 from kudu_storage._native.stores import BlockCache
-from kudu_storage.background.deferred_logging import get_logger
 from kudu_storage.common.arguments import seconds
+from kudu_storage.common.background.deferred_logging import get_logger
 from kudu_storage.common.times import Duration
 from kudu_storage.embedded.backends.layout import new_tablet
 from kudu_storage.embedded.backends.local import LocalTabletBackend
@@ -47,16 +47,16 @@ from kudu_storage.fs.files.rights import disk_for_owner_of
 from kudu_storage.fs.roots import ServerRoots
 from kudu_storage.fs.superblock import Superblock, read_superblock
 from kudu_storage.fs.tenancy import open_tenant
-from kudu_storage.local_replica.copy.held_files import FileHolder
-from kudu_storage.local_replica.lifecycle.open_checks import check_group
-from kudu_storage.local_replica.lifecycle.recovery import lacks_alteration, log_lost_alteration
-from kudu_storage.replay.recovered_rows import recover_rows
-from kudu_storage.replay.rowsets_on_disk import age_of_history
 from kudu_storage.schema.comparison import check_same, check_version_column
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.conditions import version_column_id, version_column_name
 from kudu_storage.table.evolution import alterations_to_open
+from kudu_storage.tablet.bootstrap.recovered_rows import recover_rows
+from kudu_storage.tablet.bootstrap.rowsets_on_disk import age_of_history
 from kudu_storage.tablet.maintenance.operations import Maintenance
+from kudu_storage.tablet.replica.copy.held_files import FileHolder
+from kudu_storage.tablet.replica.lifecycle.open_checks import check_group
+from kudu_storage.tablet.replica.lifecycle.recovery import lacks_alteration, log_lost_alteration
 from kudu_storage.tablet.scheduler import process_scheduler, wait_for_dropped
 from kudu_storage.tablet.stores.history import HISTORY_SECONDS_DEFAULT, checked_history_seconds
 from kudu_storage.tablet.stores.metadata import TabletMetadata

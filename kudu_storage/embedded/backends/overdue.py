@@ -7,13 +7,13 @@ import time
 from dataclasses import replace
 from typing import Final
 
-from kudu_storage.background.deferred_logging import get_logger
+from kudu_storage.common.background.deferred_logging import get_logger
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import KuduStorageError
-from kudu_storage.local_replica.lifecycle.maintained import MaintainedTablet
 from kudu_storage.tablet.maintenance.facts import MemoryFacts, TabletFacts
 from kudu_storage.tablet.maintenance.operations import Maintenance
 from kudu_storage.tablet.maintenance.policies import Action, Policy, disk_bytes_of, possible_actions
+from kudu_storage.tablet.replica.lifecycle.maintained import MaintainedTablet
 from kudu_storage.wal.log import Log
 from kudu_storage.wal.short_runs import OPENINGS_MAX
 

@@ -3,7 +3,8 @@ from kudu_storage.common.opid import OpId
 from kudu_storage.embedded.backends.log_sink import WalSink
 from kudu_storage.errors import Unsupported
 from kudu_storage.fs.superblock import Superblock
-from kudu_storage.local_replica.lifecycle.recovery import (
+from kudu_storage.tablet.bootstrap.recovered_rows import RecoveredRows
+from kudu_storage.tablet.replica.lifecycle.recovery import (
     ALTER_SCHEMA_OP,
     NO_OP,
     WRITE_OP,
@@ -11,7 +12,6 @@ from kudu_storage.local_replica.lifecycle.recovery import (
     rows_of,
     schema_change_of,
 )
-from kudu_storage.replay.recovered_rows import RecoveredRows
 from kudu_storage.tablet.stores.limits import RowLimits
 from kudu_storage.tablet.stores.metadata import TabletMetadata
 from kudu_storage.tablet.writes.sole_leader import SoleLeader

@@ -42,12 +42,12 @@ from kudu_storage.fs.blocks.log_manager import LogBlockManager
 from kudu_storage.fs.files.layout import TabletFiles, superblocks_in
 from kudu_storage.fs.roots import ServerRoots
 from kudu_storage.fs.superblock import Superblock
-from kudu_storage.local_replica.lifecycle.open_checks import check_group, check_ready
-from kudu_storage.replay.files_version import Attempts, FileIdentity, FilesVersion, file_identity
-from kudu_storage.replay.metadata import load_metadata
-from kudu_storage.replay.recovered_rows import RowsToRead, rows_to_read
-from kudu_storage.replay.rowsets_on_disk import UNREADABLE
 from kudu_storage.table.conditions import version_column_id, version_column_name
+from kudu_storage.tablet.bootstrap.files_version import Attempts, FileIdentity, FilesVersion, file_identity
+from kudu_storage.tablet.bootstrap.metadata import load_metadata
+from kudu_storage.tablet.bootstrap.recovered_rows import RowsToRead, rows_to_read
+from kudu_storage.tablet.bootstrap.rowsets_on_disk import UNREADABLE
+from kudu_storage.tablet.replica.lifecycle.open_checks import check_group, check_ready
 from kudu_storage.tablet.scans.local_opener import LocalOpener
 from kudu_storage.tablet.scans.scanner import ScanOpener
 from kudu_storage.tablet.stores.disk_rowset import DiskRowSet

@@ -12,6 +12,7 @@ from typing import Final
 
 from kudu_storage._native.base import Disk, uninterrupted
 from kudu_storage.common.backup_results import BackupResult, Progress
+from kudu_storage.common.protos import pb
 from kudu_storage.embedded.backup.containers import BackupContainers
 from kudu_storage.embedded.backup.pinned_tablet import PinnedTablet, SuperblockWatch, pinned_tablet
 from kudu_storage.embedded.backup.verification import block_ids, verify_blocks, verify_replay
@@ -40,10 +41,9 @@ from kudu_storage.fs.files.permissions import Permissions, restrict
 from kudu_storage.fs.files.presence import is_dir, is_file
 from kudu_storage.fs.files.server_keys import find_key
 from kudu_storage.fs.roots import ServerRoots, server_roots
-from kudu_storage.local_replica.lifecycle import read_times
-from kudu_storage.local_replica.lifecycle.open_checks import check_group
-from kudu_storage.protos import pb
-from kudu_storage.replay.log.generation import generation_file
+from kudu_storage.tablet.bootstrap.log.generation import generation_file
+from kudu_storage.tablet.replica.lifecycle import read_times
+from kudu_storage.tablet.replica.lifecycle.open_checks import check_group
 from kudu_storage.wal.backup.destination import Destination, open_destination
 from kudu_storage.wal.backup.log_copy import LogCopy
 from kudu_storage.wal.backup.manifest import Manifest

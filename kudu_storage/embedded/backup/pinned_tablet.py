@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from kudu_storage.common.protos import pb
 from kudu_storage.embedded.backends.openable import cmeta_of
 from kudu_storage.errors import KuduStorageError, NotFound
 from kudu_storage.fs.consensus_metadata import read_consensus_metadata
@@ -20,14 +21,13 @@ from kudu_storage.fs.files import kinds
 from kudu_storage.fs.files.encryption import read_content
 from kudu_storage.fs.roots import ServerRoots
 from kudu_storage.fs.superblock import Superblock, read_superblock
-from kudu_storage.local_replica.lifecycle import read_times
-from kudu_storage.local_replica.lifecycle.open_checks import check_superblock
-from kudu_storage.protos import pb
-from kudu_storage.replay.log.generation import Generation, generation_file
+from kudu_storage.tablet.bootstrap.log.generation import Generation, generation_file
+from kudu_storage.tablet.replica.lifecycle import read_times
+from kudu_storage.tablet.replica.lifecycle.open_checks import check_superblock
 from kudu_storage.wal.backup.pinned_log import TRIES, PinnedLog, SourceChanged, pause, pinned_log
 from kudu_storage.wal.number_file import NumberFile
 
-# What a tablet server keeps beside a replica's log (local_replica/replicated/). Each is replaced atomically.
+# What a tablet server keeps beside a replica's log (tablet/replica/replicated/). Each is replaced atomically.
 SERVER_FILES: Final = [kind.name for kind in kinds.carried_by(kinds.Carried.BACKUP, kinds.Place.LOG)
                        if kind.loss is kinds.Loss.OWNER]
 

@@ -12,11 +12,11 @@ from kudu_storage.fs.blocks.block_ids import block_name
 from kudu_storage.fs.files.layout import TabletFiles
 from kudu_storage.fs.roots import ServerRoots
 from kudu_storage.fs.superblock import Superblock
-from kudu_storage.replay.completeness import check_completeness
-from kudu_storage.replay.log.found import find_log
-from kudu_storage.replay.metadata import begin_report, load_metadata
-from kudu_storage.replay.read_replica import read_replica
-from kudu_storage.replay.rowsets_on_disk import open_rowsets
+from kudu_storage.tablet.bootstrap.completeness import check_completeness
+from kudu_storage.tablet.bootstrap.log.found import find_log
+from kudu_storage.tablet.bootstrap.metadata import begin_report, load_metadata
+from kudu_storage.tablet.bootstrap.read_replica import read_replica
+from kudu_storage.tablet.bootstrap.rowsets_on_disk import open_rowsets
 from kudu_storage.tablet.cfile.block_source import BlockSource, open_column_file
 from kudu_storage.wal.backup.transfer import Transfer
 

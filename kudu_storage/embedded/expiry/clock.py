@@ -15,9 +15,9 @@ lazy import ctypes
 
 from kudu_storage._native.base import StepLock
 from kudu_storage.common import retention_clock
+from kudu_storage.common.protos import pb
 from kudu_storage.common.retention_clock import STORE_INTERVAL_S, RetentionClock
 from kudu_storage.errors import NoSpace
-from kudu_storage.protos import pb
 lazy from kudu_storage.tablet.maintenance.operations import Maintenance
 
 _DOUBT_S_MIN: Final = 86_400.0

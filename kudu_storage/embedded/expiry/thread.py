@@ -6,10 +6,10 @@ import weakref
 from typing import Final
 
 from kudu_storage._native.base import Gate
-from kudu_storage.background.deferred_logging import get_logger
-from kudu_storage.background.threads import Thread, current_thread
+from kudu_storage.common.background.deferred_logging import get_logger
+from kudu_storage.common.background.threads import Thread, current_thread
+from kudu_storage.common.process.weak_members import WeakMembers
 from kudu_storage.errors import KuduStorageError, LogClosed, TabletClosed
-from kudu_storage.process.weak_members import WeakMembers
 lazy from kudu_storage.embedded.expiry.passes import Expiry
 
 _log = get_logger(__name__)

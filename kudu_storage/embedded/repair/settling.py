@@ -9,8 +9,8 @@ from kudu_storage.embedded.backends.repeated_keys import delete_earlier_rows
 from kudu_storage.fs.files import kinds
 from kudu_storage.fs.roots import ServerRoots
 from kudu_storage.fs.superblock import Superblock, write_superblock
-from kudu_storage.replay.recovered_rows import RecoveredRows
-from kudu_storage.replay.rowsets_on_disk import newest_flushed
+from kudu_storage.tablet.bootstrap.recovered_rows import RecoveredRows
+from kudu_storage.tablet.bootstrap.rowsets_on_disk import newest_flushed
 from kudu_storage.tablet.stores.superblock_extras import store_history, stored_history_mark
 
 

@@ -36,14 +36,14 @@ from kudu_storage.fs.files.layout import TEMPORARY_INFIX, TabletFiles, segment_n
 from kudu_storage.fs.files.presence import exists, is_dir
 from kudu_storage.fs.set_aside import link_aside, make_directories, remove_tree, set_aside_from_log
 from kudu_storage.fs.superblock import Superblock, read_superblock, write_superblock
-from kudu_storage.local_replica.lifecycle.open_checks import check_group
 from kudu_storage.replay.flush_evidence import flushed_until
-from kudu_storage.replay.log.generation import Generation, generation_file
 from kudu_storage.replay.new_tablet import rebuild_as_new_tablet
 from kudu_storage.replay.rebuild import starts_at_first_operation
-from kudu_storage.replay.recovered_rows import recover_rows
-from kudu_storage.replay.rowsets_on_disk import is_flushed
+from kudu_storage.tablet.bootstrap.log.generation import Generation, generation_file
+from kudu_storage.tablet.bootstrap.recovered_rows import recover_rows
+from kudu_storage.tablet.bootstrap.rowsets_on_disk import is_flushed
 from kudu_storage.tablet.cfile.block_source import BlockSource, open_column_file
+from kudu_storage.tablet.replica.lifecycle.open_checks import check_group
 from kudu_storage.tablet.stores.superblock_extras import extras_of, stored_history_mark
 from kudu_storage.wal.consumer_positions import consumer_names
 from kudu_storage.wal.missing_log import has_segments

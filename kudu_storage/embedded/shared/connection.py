@@ -11,7 +11,7 @@ from typing import Final
 
 from kudu_storage._native.base import may_yield
 from kudu_storage._native.tablet import receive_messages, send_numbers, send_some, shut_down
-from kudu_storage.background.threads import sleep, start_thread
+from kudu_storage.common.background.threads import sleep, start_thread
 from kudu_storage.embedded.shared.messages import ANNOUNCEMENT
 from kudu_storage.embedded.shared.sockets import Socket
 

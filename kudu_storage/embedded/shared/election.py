@@ -4,8 +4,9 @@ from collections.abc import Callable
 from typing import Final
 
 from kudu_storage._native.tablet import message
-from kudu_storage.background.threads import new_lock, sleep
+from kudu_storage.common.background.threads import new_lock, sleep
 from kudu_storage.common.backoff import doubled_s
+from kudu_storage.common.process.process_state import is_stopped
 from kudu_storage.embedded.shared import sockets
 from kudu_storage.embedded.shared.connection import UnixConnection
 from kudu_storage.embedded.shared.messages import ERROR, PROTOCOL_VERSION, REQUEST, RESULT, decode, encode
@@ -13,7 +14,6 @@ from kudu_storage.embedded.shared.owner import DirectoryOwner, is_listening
 from kudu_storage.embedded.shared.service import Arguments, OwnerService
 from kudu_storage.embedded.shared.status import owner_pid
 from kudu_storage.errors import DiskError, KuduStorageError
-from kudu_storage.process.process_state import is_stopped
 
 _POLL_FIRST_S: Final = 0.002        # while another process has the lock, but does not listen yet
 _POLL_MAX_S: Final = 0.05

@@ -4,11 +4,11 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 from kudu_storage._native.rows import KeyEncoder, RowBatch, RowLayout
+from kudu_storage.common.process.event_loop import current_loop
 from kudu_storage.embedded.shared.link import OwnerLink
 from kudu_storage.embedded.shared.messages import encode
 from kudu_storage.embedded.shared.tablet_service import TabletService
 from kudu_storage.errors import InvalidArgument, KuduStorageError, WaitTimeout
-from kudu_storage.process.event_loop import current_loop
 from kudu_storage.schema.builder import without_column_ids
 from kudu_storage.schema.cell_text import key_value
 from kudu_storage.schema.schema import Schema

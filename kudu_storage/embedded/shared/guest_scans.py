@@ -9,8 +9,6 @@ from dataclasses import replace
 from typing import Any
 
 from kudu_storage._native.rows import ColumnBlock
-from kudu_storage.changes.iterator import ChangeStream, positive_seconds
-from kudu_storage.changes.rounds import Rounds
 from kudu_storage.common.time_limits import limited
 from kudu_storage.common.times import Duration
 from kudu_storage.embedded.backends.local import LocalTabletBackend
@@ -18,6 +16,8 @@ from kudu_storage.embedded.shared.guest_rows import GuestRows
 from kudu_storage.embedded.shared.link import GuestHandle
 from kudu_storage.errors import InvalidArgument, TabletClosed, TabletFailed, ViewOutdated
 from kudu_storage.schema.schema import Schema
+from kudu_storage.table.changes.iterator import ChangeStream, positive_seconds
+from kudu_storage.table.changes.rounds import Rounds
 from kudu_storage.table.key_ranges import WantedRange
 from kudu_storage.table.rankings import Ranking, key_direction
 from kudu_storage.tablet.scans.open_scan import OpenScan, Wanted

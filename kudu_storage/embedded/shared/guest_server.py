@@ -3,7 +3,7 @@ import contextlib
 from typing import Any, Protocol
 
 from kudu_storage._native.tablet import message
-from kudu_storage.background.threads import start_thread
+from kudu_storage.common.background.threads import start_thread
 from kudu_storage.embedded.shared.connection import UnixConnection
 from kudu_storage.embedded.shared.messages import ANNOUNCEMENT, ERROR, NUMBERS, PROTOCOL_VERSION, RESULT, decode, encode
 from kudu_storage.embedded.shared.service import AfterLog, Arguments, Aside, GuestRequest, OwnerService

@@ -16,8 +16,8 @@ from typing import Any, Final
 
 from kudu_storage._native.base import finalizer, uninterrupted
 from kudu_storage._native.tablet import message
-from kudu_storage.background.deferred_logging import get_logger
-from kudu_storage.background.threads import start_thread
+from kudu_storage.common.background.deferred_logging import get_logger
+from kudu_storage.common.background.threads import start_thread
 from kudu_storage.embedded.shared.call import GuestCall
 from kudu_storage.embedded.shared.connection import UnixConnection
 from kudu_storage.embedded.shared.election import OwnerElection

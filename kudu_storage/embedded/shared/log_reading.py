@@ -7,12 +7,12 @@ from typing import Any, Final, Protocol, Self
 
 from kudu_storage._native.wal import Entry, seconds_of
 from kudu_storage.common.pacer import Pacer
+from kudu_storage.common.process.event_loop import running_loop
 from kudu_storage.common.time_limits import limited
 from kudu_storage.common.times import Duration
 from kudu_storage.embedded.shared.call import GuestCall
 from kudu_storage.embedded.shared.link import OwnerLink
 from kudu_storage.errors import InvalidArgument, LogClosed, NotYetWritten
-from kudu_storage.process.event_loop import running_loop
 from kudu_storage.wal.abandoned import waiting_thread
 
 _WAIT_SLICE_S: Final = 1.0      # The owner's thread that waits for a reader ends at most so long after the reader.

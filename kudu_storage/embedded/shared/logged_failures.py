@@ -5,8 +5,8 @@ from kudu_storage._native.rows import RowBatch
 from kudu_storage._native.tablet import FailedRow
 from kudu_storage._native.wal import parse_batch
 from kudu_storage.common.opid import OpId
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import BadFormat
-from kudu_storage.protos import pb
 from kudu_storage.schema.keys import encode_key
 from kudu_storage.schema.row_codec import RowOperation, decode_row_operations
 from kudu_storage.schema.schema import Schema

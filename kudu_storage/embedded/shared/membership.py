@@ -3,13 +3,13 @@ import contextlib
 from collections.abc import Callable
 from typing import Any
 
-from kudu_storage.background.threads import is_background_thread, refuse_eventlet, start_thread
+from kudu_storage.common.background.threads import is_background_thread, refuse_eventlet, start_thread
+from kudu_storage.common.process.forks import after_fork_in_child, refuse_fork_without_hooks
+from kudu_storage.common.process.process_end import Finalizer, at_worker_end
+from kudu_storage.common.process.weak_members import WeakMembers
 from kudu_storage.embedded.shared.link import OwnerLink
 from kudu_storage.embedded.shared.service import Arguments, OwnerService
 from kudu_storage.errors import KuduStorageError, WrongType
-from kudu_storage.process.forks import after_fork_in_child, refuse_fork_without_hooks
-from kudu_storage.process.process_end import Finalizer, at_worker_end
-from kudu_storage.process.weak_members import WeakMembers
 
 _memberships: WeakMembers[ProcessLink[Any]] = WeakMembers()
 

@@ -21,8 +21,9 @@ from collections import Counter
 from typing import Any, Final
 
 from kudu_storage._native.base import LockFile
-from kudu_storage.background.deferred_logging import get_logger
-from kudu_storage.background.threads import sleep, start_thread
+from kudu_storage.common.background.deferred_logging import get_logger
+from kudu_storage.common.background.threads import sleep, start_thread
+from kudu_storage.common.process.unpatched import original
 from kudu_storage.embedded.shared import sockets
 from kudu_storage.embedded.shared.connection import UnixConnection
 from kudu_storage.embedded.shared.guest_server import GuestServer
@@ -32,7 +33,6 @@ from kudu_storage.errors import DirectoryLocked, InvalidArgument, KuduStorageErr
 from kudu_storage.fs.files.byte_locks import is_locked, set_lock
 from kudu_storage.fs.files.layout import OWNER_LOCK_NAME, OWNER_SOCKET_NAME
 from kudu_storage.fs.files.rights import Rights
-from kudu_storage.process.unpatched import original
 
 _log = get_logger(__name__)
 _GRACE_S: Final = 3.0           # for guests to come back

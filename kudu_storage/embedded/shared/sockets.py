@@ -8,10 +8,10 @@ from collections.abc import Iterator
 from typing import Final
 
 from kudu_storage.common.linux import O_PATH
+from kudu_storage.common.process.parent_sockets import own_socket
 from kudu_storage.errors import DiskError
 from kudu_storage.fs.files.layout import OWNER_SOCKET_NAME
 from kudu_storage.fs.files.rights import Rights
-from kudu_storage.process.parent_sockets import own_socket
 
 _ADDRESS_BYTES_MAX: Final = 107
 

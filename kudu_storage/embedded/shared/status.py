@@ -7,11 +7,11 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from kudu_storage._native.tablet import message
+from kudu_storage.common.process.process_state import is_stopped
 from kudu_storage.embedded.shared import sockets
 from kudu_storage.embedded.shared.connection import UnixConnection
 from kudu_storage.embedded.shared.messages import REQUEST, RESULT, decode, encode
 from kudu_storage.fs.files.layout import OWNER_LOCK_NAME, OWNER_SOCKET_NAME
-from kudu_storage.process.process_state import is_stopped
 
 
 class DirectoryStatus(NamedTuple):

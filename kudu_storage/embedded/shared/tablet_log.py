@@ -7,6 +7,7 @@ from typing import Any, Final
 
 from kudu_storage._native.wal import Entry, seconds_of
 from kudu_storage.common.opid import OpId
+from kudu_storage.common.process.event_loop import current_loop
 from kudu_storage.common.sizes import parse_bytes, whole_number
 from kudu_storage.common.times import Duration
 from kudu_storage.embedded.shared import log_service
@@ -16,7 +17,6 @@ from kudu_storage.embedded.shared.log_service import LogService
 from kudu_storage.embedded.shared.membership import ProcessLink
 from kudu_storage.embedded.shared.status import owner_pid
 from kudu_storage.errors import KuduStorageError, Unsupported, WaitTimeout
-from kudu_storage.process.event_loop import current_loop
 from kudu_storage.wal.anchors import Anchor
 from kudu_storage.wal.asyncio_support import within
 from kudu_storage.wal.consumer_positions import ConsumerLag

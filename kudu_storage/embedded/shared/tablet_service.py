@@ -8,8 +8,7 @@ from typing import Any, Final, Self
 
 from kudu_storage._native.rows import ColumnBlock, RowBatch
 from kudu_storage._native.tablet import FailedRow, message
-from kudu_storage.background.openings import wait_for_cancelled_openings
-from kudu_storage.changes.rounds import Rounds
+from kudu_storage.common.background.openings import wait_for_cancelled_openings
 from kudu_storage.common.limits import MIB
 from kudu_storage.common.opid import OpId
 from kudu_storage.embedded.backends.change_stream import TabletChangeStream
@@ -40,6 +39,7 @@ from kudu_storage.fs.roots import ServerRoots, server_roots
 from kudu_storage.schema.alterer import SchemaAlterer
 from kudu_storage.schema.comparison import check_same
 from kudu_storage.schema.schema import Schema
+from kudu_storage.table.changes.rounds import Rounds
 from kudu_storage.table.conditions import Cells, Condition
 from kudu_storage.table.key_ranges import WantedRange
 from kudu_storage.table.outcomes import with_verdicts

@@ -11,7 +11,7 @@ import math
 import time
 from typing import Final, Protocol
 
-from kudu_storage.background.deferred_logging import DEFERRED, get_logger
+from kudu_storage.common.background.deferred_logging import DEFERRED, get_logger
 from kudu_storage.common.time_limits import LONG_WAIT_S, deadline, require_wanted, wait_slice_s
 from kudu_storage.errors import WaitTimeout
 

@@ -25,6 +25,7 @@ from typing import Any, Final
 from kudu_storage._native.base import Disk, LockFile
 from kudu_storage.common import structs
 from kudu_storage.common.linux import F_OFD_SETLK
+from kudu_storage.common.protos import pb
 from kudu_storage.common.shortages import is_shortage
 from kudu_storage.errors import (
     BadFormat,
@@ -42,7 +43,6 @@ from kudu_storage.fs.files.layout import TEMPORARY_INFIX
 from kudu_storage.fs.files.pb_container import read_single, write_single
 from kudu_storage.fs.files.server_keys import DirectoryKey
 from kudu_storage.fs.files.space import ONE_PERCENT, disk_space
-from kudu_storage.protos import pb
 
 DATA: Final = "data"
 INSTANCE_FILE: Final = "block_manager_instance"

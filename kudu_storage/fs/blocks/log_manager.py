@@ -54,8 +54,8 @@ from kudu_storage.fs.blocks.options import BlockOptions
 from kudu_storage.fs.blocks.records import Extent, align_up, create_record, delete_record
 from kudu_storage.fs.blocks.report import CorruptContainer, FsReport, MalformedRecord
 from kudu_storage.fs.blocks.store import BlockStore
+lazy from kudu_storage.common.protos import pb
 lazy from kudu_storage.fs.blocks.records import CREATE
-lazy from kudu_storage.protos import pb
 
 _IDS_UNKNOWN: Final = 1 << 32       # no directory is so far ahead of the others
 # More than a compaction replaces, such as a whole tablet, is freed at once: flushes wait for the container's lock.

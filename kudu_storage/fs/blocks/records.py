@@ -19,9 +19,9 @@ lazy from google.protobuf.message import DecodeError
 from kudu_storage._native.base import crc32c
 from kudu_storage.common import structs
 from kudu_storage.common.limits import PB_RECORD_BYTES_MAX
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import BadChecksum, BadFormat, CorruptionError, Truncated
 from kudu_storage.fs.files.pb_container import PbContainer, record_bytes
-from kudu_storage.protos import pb
 
 TYPE: Final = "kudu.BlockRecordPB"
 CREATE: Final = 1

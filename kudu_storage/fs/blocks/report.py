@@ -9,7 +9,7 @@ from typing import Any
 from kudu_storage.common.structs import struct
 from kudu_storage.errors import CorruptionError, KuduStorageError
 from kudu_storage.fs.blocks.block_ids import block_name
-lazy from kudu_storage.protos.text import debug_string
+lazy from kudu_storage.common.protos.text import debug_string
 
 
 @struct()

@@ -7,10 +7,10 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from kudu_storage._native.base import crc32c
+from kudu_storage.common.protos import pb
 from kudu_storage.fs.files import kinds
 from kudu_storage.fs.files.pb_container import parse_container
 from kudu_storage.fs.files.pb_records import parse_message
-from kudu_storage.protos import pb
 
 CHECKSUM_MEMBER: Final = "\0crc32c "
 

@@ -28,13 +28,13 @@ lazy from google.protobuf.message_factory import GetMessageClass
 
 from kudu_storage._native.base import Disk, crc32c
 from kudu_storage.common.limits import PB_RECORD_BYTES_MAX
+from kudu_storage.common.protos import file_descriptor_set, missing_fields, pb
 from kudu_storage.errors import BadFormat, CorruptionError, InvalidArgument, LimitExceeded, NotFound, Truncated
 from kudu_storage.fs.files.encryption import cipher_of, content_offset, decrypted
 from kudu_storage.fs.files.pb_records import HEADER_BYTES, MAGIC, OTHER_COPY, VERSION, RecordReader, parse_message
 from kudu_storage.fs.files.pb_records import as_text as as_text
 from kudu_storage.fs.files.presence import read_if_present
 from kudu_storage.fs.files.replacement import replace_file
-from kudu_storage.protos import file_descriptor_set, missing_fields, pb
 
 __all__ = ["PbContainer", "read_container", "read_single", "write_container", "write_single"]
 

@@ -16,9 +16,9 @@ from typing import Final, Literal, Protocol, get_args
 
 lazy from google.protobuf.message import Message
 
+from kudu_storage.common.protos.text import debug_string, json_string, short_debug_string
 from kudu_storage.errors import CorruptionError, InvalidArgument
 from kudu_storage.fs.files.pb_container import PbContainer, read_container
-from kudu_storage.protos.text import debug_string, json_string, short_debug_string
 
 DumpFormat = Literal["default", "oneline", "debug", "json", "json_pretty"]
 

@@ -6,8 +6,8 @@ lazy from google.protobuf.message import DecodeError, Message
 
 from kudu_storage._native.base import crc32c
 from kudu_storage.common.limits import PB_RECORD_BYTES_MAX
+from kudu_storage.common.protos import missing_fields
 from kudu_storage.errors import BadChecksum, BadFormat, ForeignFile, LimitExceeded, NewerVersion, Truncated
-from kudu_storage.protos import missing_fields
 
 MAGIC: Final = b"kuducntr"
 VERSION: Final = 2

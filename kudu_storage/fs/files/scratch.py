@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from kudu_storage._native.base import LockFile
-from kudu_storage.process.temporary_files import temporary_root
+from kudu_storage.common.process.temporary_files import temporary_root
 
 _PREFIX: Final = "kudu-storage.scratch."
 _FLAGS: Final = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW

@@ -17,6 +17,7 @@ from typing import Final, NamedTuple
 
 from kudu_storage._native.base import HEADER_BYTES, ServerKey
 from kudu_storage.common.limits import MIB
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import (
     BadFormat,
     DiskError,
@@ -37,7 +38,6 @@ from kudu_storage.fs.files.key_providers import (
 from kudu_storage.fs.files.layout import ARCHIVED_KEYS, CONSENSUS_META, INSTANCE, LOG_INSTANCE, TABLET_META, WALS
 from kudu_storage.fs.files.pb_records import RecordReader, as_text, parse_message
 from kudu_storage.fs.files.presence import is_file
-from kudu_storage.protos import pb
 
 # The directories of a root that hold encrypted files.
 ENCRYPTED_DIRECTORIES: Final = (WALS, TABLET_META, CONSENSUS_META, "data", "snapshots")

@@ -24,7 +24,7 @@ from collections.abc import Iterator, Sequence
 from typing import Final, Self
 
 from kudu_storage._native.base import Disk, LockFile, uninterrupted
-from kudu_storage.background.deferred_logging import get_logger
+from kudu_storage.common.background.deferred_logging import get_logger
 from kudu_storage.errors import DirectoryLocked, DiskError, InvalidArgument
 from kudu_storage.fs.files.permissions import Permissions, restrict, set_mode
 

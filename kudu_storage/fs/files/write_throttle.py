@@ -18,7 +18,7 @@ from collections.abc import Callable
 from typing import Final
 
 from kudu_storage._native.base import Disk, FileCipher
-from kudu_storage.background import threads
+from kudu_storage.common.background import threads
 from kudu_storage.common.limits import KIB, MIB
 
 SLICE_BYTES_MIN: Final = 256 * KIB

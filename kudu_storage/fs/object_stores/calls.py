@@ -13,8 +13,8 @@ from contextlib import AbstractContextManager, nullcontext
 from functools import partial
 from typing import Any, Final
 
-from kudu_storage.process import own_process
-from kudu_storage.process.unpatched import original
+from kudu_storage.common.process import own_process
+from kudu_storage.common.process.unpatched import original
 
 GRACE_S: Final = 5.0
 _LOOK_EVERY_S: Final = 0.1

@@ -22,9 +22,9 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from typing import Any, Final
 
-from kudu_storage.process.forks import after_fork_in_child, around_fork_in_parent, refuse_fork_without_hooks
-from kudu_storage.process.process_end import Finalizer
-from kudu_storage.process.unpatched import original
+from kudu_storage.common.process.forks import after_fork_in_child, around_fork_in_parent, refuse_fork_without_hooks
+from kudu_storage.common.process.process_end import Finalizer
+from kudu_storage.common.process.unpatched import original
 
 _FORK_PATIENCE_S: Final = 2.0       # from the beginning of a request, so that a silent store delays few forks
 _POLL_S: Final = 0.002

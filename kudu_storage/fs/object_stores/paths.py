@@ -21,10 +21,10 @@ from urllib.parse import parse_qs, quote, unquote
 lazy from pyarrow.fs import FileInfo, FileSelector, FileType
 
 from kudu_storage.common.limits import MIB
+from kudu_storage.common.process.extras import import_pyarrow
 from kudu_storage.errors import DiskError, InvalidArgument
 from kudu_storage.fs.object_stores.calls import Calls
 from kudu_storage.fs.object_stores.forked import FileSystems, in_flight, keep_for_children, spare_for
-from kudu_storage.process.extras import import_pyarrow
 
 SCHEMES: Final = {"s3": "s3", "s3a": "s3", "gs": "gs", "hdfs": "hdfs"}      # with pyarrow's name for each
 # A second "@", or one after a slash, may be the end of a secret that was not encoded.

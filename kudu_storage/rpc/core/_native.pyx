@@ -40,7 +40,7 @@ from kudu_storage.common.limits import (
     RPC_SIDECARS_MAX,
 )
 from kudu_storage.errors import BadFrame, FrameTooLarge, InternalError, InvalidArgument, RpcError
-from kudu_storage.protos import message_class
+from kudu_storage.common.protos import message_class
 from kudu_storage.rpc.core import values
 from kudu_storage.rpc.core.codes import RpcCode
 from kudu_storage.rpc.core.values import ClientState, Reply

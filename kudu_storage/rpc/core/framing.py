@@ -21,9 +21,9 @@ from google.protobuf.message import DecodeError
 
 from kudu_storage._native.base import bytes_field
 from kudu_storage.common.limits import RPC_SIDECARS_MAX
+from kudu_storage.common.protos import pb
 from kudu_storage.common.varint import encode_varint as _plain_varint
 from kudu_storage.errors import BadFrame, FrameTooLarge, InvalidArgument
-from kudu_storage.protos import pb
 from kudu_storage.rpc.core._native import (
     COPY_BYTES_MAX,
     Frame,

@@ -6,6 +6,7 @@ import ssl
 from collections.abc import Callable
 from typing import Any, NamedTuple
 
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import (
     AuthenticationRefused,
     BadFrame,
@@ -16,7 +17,6 @@ from kudu_storage.errors import (
     TlsRequired,
     TokenRefused,
 )
-from kudu_storage.protos import pb
 from kudu_storage.rpc.core.codes import RpcCode, code_name
 from kudu_storage.rpc.core.framing import (
     CONNECTION_CONTEXT_CALL_ID,

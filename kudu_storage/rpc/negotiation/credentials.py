@@ -8,8 +8,8 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import Any, NamedTuple
 
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import BadFrame, InvalidArgument
-from kudu_storage.protos import pb
 from kudu_storage.rpc.negotiation.certificates import certificates_of, validity_of
 from kudu_storage.rpc.negotiation.keytab import Keytab
 from kudu_storage.rpc.negotiation.steps import parse

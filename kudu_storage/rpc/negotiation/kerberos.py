@@ -21,13 +21,13 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any, Final
 
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import (
     AuthenticationRefused,
     KerberosUnavailable,
     NegotiationFailed,
     ServerNotTrusted,
 )
-from kudu_storage.protos import pb
 from kudu_storage.rpc.negotiation.certificates import end_point_binding
 from kudu_storage.rpc.negotiation.keytab import Keytab, kerberos_package, kerberos_text
 from kudu_storage.rpc.negotiation.steps import (

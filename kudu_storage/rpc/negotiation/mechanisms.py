@@ -1,8 +1,8 @@
 """Client authentication mechanisms: a user name, an authentication token, a JWT or a certificate. Pure."""
 from typing import Protocol
 
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import BadFrame
-from kudu_storage.protos import pb
 from kudu_storage.rpc.negotiation.steps import (
     JWT_EXCHANGE,
     PLAIN,

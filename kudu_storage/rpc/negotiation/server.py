@@ -10,8 +10,8 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, Final
 
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import AuthenticationRefused, BadFrame, NegotiationFailed, TlsRequired
-from kudu_storage.protos import pb
 from kudu_storage.rpc.core.codes import RpcCode
 from kudu_storage.rpc.core.framing import (
     CONNECTION_CONTEXT_CALL_ID,

@@ -12,8 +12,8 @@ from collections.abc import Callable, Collection
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import AuthenticationRefused
-from kudu_storage.protos import pb
 from kudu_storage.rpc.negotiation.keytab import Keytab
 from kudu_storage.rpc.negotiation.steps import GSSAPI, PLAIN
 

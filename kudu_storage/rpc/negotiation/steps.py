@@ -5,8 +5,8 @@ from typing import Any, Final
 
 from google.protobuf.message import DecodeError, Message
 
+from kudu_storage.common.protos import enum_name, pb
 from kudu_storage.errors import BadFrame, NegotiationFailed
-from kudu_storage.protos import enum_name, pb
 from kudu_storage.rpc.core.framing import Buffer
 from kudu_storage.rpc.negotiation.tls import TlsSession
 

@@ -5,8 +5,8 @@ from typing import Any, Final
 lazy from google.protobuf.message import DecodeError
 
 from kudu_storage._native.stores import CFileReader, ColumnCursor
+from kudu_storage.common.protos import message_class
 from kudu_storage.errors import BadFormat
-from kudu_storage.protos import message_class
 from kudu_storage.schema.cell_text import debug_text
 from kudu_storage.schema.schema import ColumnSchema
 

@@ -14,11 +14,11 @@ from collections.abc import Callable, Iterable, Sequence
 from kudu_storage._native.rows import RowLayout, Snapshot
 from kudu_storage._native.stores import BlockCache, CFileReader, DeltaMemStore, DeltaMerge, DeltaStats, FileDeltas
 from kudu_storage._native.tablet import BaseRows, ColumnFold, MissedDeltas, RowSetMerge, RowSetSource
+from kudu_storage.common.protos import pb
 from kudu_storage.common.structs import struct
 from kudu_storage.errors import BadFormat, InvalidArgument
 from kudu_storage.fs.blocks import BlockTransaction
 from kudu_storage.fs.blocks.manager import BlockOpener
-from kudu_storage.protos import pb
 from kudu_storage.schema.schema import Schema
 from kudu_storage.tablet.cfile.block_source import BlockSource, open_column_file
 from kudu_storage.tablet.maintenance import cancellation

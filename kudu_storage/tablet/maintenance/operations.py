@@ -35,6 +35,7 @@ from kudu_storage._native.rows import RowLayout
 from kudu_storage._native.stores import BlockCache, MemRowSet, set_thread_caching
 from kudu_storage._native.tablet import MissedChanges
 from kudu_storage.common.limits import KIB, SEGMENT_HEADER_BYTES_MAX
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import (
     CalledWithin,
     DirectoryFailed,
@@ -46,7 +47,6 @@ from kudu_storage.errors import (
     Unsupported,
 )
 from kudu_storage.fs.blocks import BlockManager, BlockTransaction
-from kudu_storage.protos import pb
 from kudu_storage.schema.alterer import SchemaAlterer
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.conditions import altered_config

@@ -8,8 +8,8 @@ Thread-safe. Does blocking I/O. May not touch: the log.
 """
 from collections.abc import Iterable
 
+from kudu_storage.common.process.weak_members import WeakMembers
 from kudu_storage.fs.block_references import rowset_blocks
-from kudu_storage.process.weak_members import WeakMembers
 from kudu_storage.tablet.stores.disk_rowset import DiskRowSet
 from kudu_storage.tablet.stores.metadata import TabletMetadata
 from kudu_storage.tablet.stores.view import FlushedRowSet

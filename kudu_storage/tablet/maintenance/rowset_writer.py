@@ -18,10 +18,10 @@ from kudu_storage._native.rows import ColumnBlock, RowLayout, Snapshot
 from kudu_storage._native.stores import BloomWriter, CFileWriter, DeltaCells, DeltaStats, DrainedCells, MemRowSet
 from kudu_storage._native.tablet import FlushScan, StoreSink, append_rows, key_at
 from kudu_storage.common.limits import KIB
+from kudu_storage.common.protos import pb
 from kudu_storage.common.structs import struct
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.fs.blocks import BlockTransaction, WritableBlock
-from kudu_storage.protos import pb
 from kudu_storage.schema.schema import ColumnSchema, Schema
 from kudu_storage.tablet.maintenance import cancellation
 from kudu_storage.tablet.maintenance.scratch import Scratch

@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterator, Sequence
 
 from kudu_storage._native.base import StepCondition
 from kudu_storage._native.rows import ColumnBlock
-from kudu_storage.background.threads import Thread
+from kudu_storage.common.background.threads import Thread
 
 Source = Callable[[], Iterator[ColumnBlock]]
 ROOM_GROUPS = 3         # for each thread: one being taken, one ready, one that is put

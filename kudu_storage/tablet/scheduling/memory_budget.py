@@ -2,7 +2,7 @@
 from collections.abc import Callable
 from typing import Final
 
-from kudu_storage.process.machine_memory import machine_bytes
+from kudu_storage.common.process.machine_memory import machine_bytes
 from kudu_storage.tablet.maintenance.facts import MemoryFacts
 
 _PRESSURE_SHARE_MIN: Final = 0.6    # Kudu's --memory_pressure_percentage

@@ -10,7 +10,7 @@ from collections.abc import Iterable
 
 from kudu_storage._native.stores import ColumnCursor
 from kudu_storage._native.tablet import highest_number
-from kudu_storage.protos import pb
+from kudu_storage.common.protos import pb
 from kudu_storage.schema.schema import Schema
 from kudu_storage.tablet.stores.disk_rowset import BATCH_ROWS, DiskRowSet
 from kudu_storage.tablet.stores.superblock_extras import extras_of

@@ -19,8 +19,8 @@ from kudu_storage._native.rows import Snapshot
 from kudu_storage._native.stores import CFileReader, ColumnCursor, DeltaMemStore, DeltaRun, DeltaStats, decode_mvarint
 from kudu_storage._native.tablet import read_delta_leaf
 from kudu_storage.common.limits import DELTA_BLOCKS_HELD_MAX
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import BadFormat, CorruptionError
-from kudu_storage.protos import pb
 
 STATS_KEY = "deltafilestats"
 _LIVENESS = -1      # stands beside column ids for what a DELETE or REINSERT sets

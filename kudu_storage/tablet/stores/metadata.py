@@ -11,7 +11,7 @@ The rules under "Superblock and crash safety" in docs/internals/tablet.md hold h
   reason until the tablet is reopened.
 - Each commit also stores the history mark and the term starts, so no superblock drops history without saying so.
 - Each commit also stores its generation and the first operation that it needs from the log, and then tells the log that
-  generation. So replay can tell when an older superblock was put beside the log (replay/superblock_age.py).
+  generation. So replay can tell when an older superblock was put beside the log (tablet/bootstrap/superblock_age.py).
 
 Thread-safe, and stays consistent whatever a signal handler raises. Once it is open, only commit() and delete_orphans()
 block on disk, one at a time; ids and `message` never wait for them. May not touch: the log, except through `sync_log`.
@@ -22,6 +22,7 @@ from dataclasses import field
 from typing import Any, Protocol, Self
 
 from kudu_storage._native.base import Disk, StepLock, uninterrupted
+from kudu_storage.common.protos import pb
 from kudu_storage.common.structs import struct
 from kudu_storage.errors import CorruptionError, InternalError, InvalidArgument, KuduStorageError
 from kudu_storage.fs.block_references import live_references, named_block_ids, rowset_blocks
@@ -30,7 +31,6 @@ from kudu_storage.fs.files.encryption import read_content
 from kudu_storage.fs.files.pb_container import as_text, container_bytes, read_single, serialize
 from kudu_storage.fs.files.replacement import replace_file
 from kudu_storage.fs.superblock import NOTHING_DURABLE, TYPE, set_schema
-from kudu_storage.protos import pb
 from kudu_storage.schema.schema import Schema
 from kudu_storage.tablet.stores.auto_increment import store_counter
 from kudu_storage.tablet.stores.lineage import TermStart

@@ -23,11 +23,11 @@ from kudu_storage._native.stores import MemRowSet
 from kudu_storage._native.tablet import Applier, NewWrites, RowStores
 from kudu_storage.common.disk_errors import is_loss
 from kudu_storage.common.opid import AppliedPoint
+from kudu_storage.common.process.forks import after_fork_in_child
+from kudu_storage.common.process.weak_members import WeakMembers
+from kudu_storage.common.protos import pb
 from kudu_storage.common.structs import struct
 from kudu_storage.errors import InvalidArgument, KuduStorageError, TabletClosed, TabletFailed, Unsupported
-from kudu_storage.process.forks import after_fork_in_child
-from kudu_storage.process.weak_members import WeakMembers
-from kudu_storage.protos import pb
 from kudu_storage.schema.builder import without_column_ids
 from kudu_storage.schema.schema import Schema
 from kudu_storage.tablet.stores.history import KeptHistory, mark_by_age

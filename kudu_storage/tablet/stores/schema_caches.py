@@ -8,7 +8,7 @@ from collections.abc import Callable
 from functools import lru_cache
 from typing import Any
 
-from kudu_storage.process.weak_members import WeakMembers
+from kudu_storage.common.process.weak_members import WeakMembers
 
 _caches: WeakMembers[Any] = WeakMembers()
 

@@ -5,7 +5,7 @@ Kudu skips these fields, and drops them when it rewrites a superblock.
 from collections.abc import Iterable
 from typing import Final
 
-from kudu_storage.protos import pb
+from kudu_storage.common.protos import pb
 from kudu_storage.tablet.stores.lineage import TERM_STARTS_MAX, TermStart
 
 # No checkpoint is valid below the history mark, but a copy may come back to its target after a longer time.

@@ -2,7 +2,7 @@
 from typing import Final
 
 from kudu_storage.common.opid import OpId
-from kudu_storage.protos import pb
+from kudu_storage.common.protos import pb
 from kudu_storage.tablet.stores.metadata import SchemaChange
 
 # kudu.consensus.OperationType

@@ -10,10 +10,10 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Final, NoReturn, Protocol
 
-from kudu_storage.background.deferred_logging import get_logger
+from kudu_storage.common.background.deferred_logging import get_logger
+from kudu_storage.common.process.process_end import at_process_end, fail_exit
+from kudu_storage.common.process.weak_members import WeakMembers
 from kudu_storage.errors import KuduStorageError, LogPoisoned, OutcomeUnknown, RowErrors, RowsNotWritten
-from kudu_storage.process.process_end import at_process_end, fail_exit
-from kudu_storage.process.weak_members import WeakMembers
 from kudu_storage.table.dropped_sessions import take_dropped
 from kudu_storage.table.operations import FlushMode
 lazy from kudu_storage._native.rows import RowBatch

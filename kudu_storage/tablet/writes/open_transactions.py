@@ -4,8 +4,8 @@ import weakref
 from contextvars import ContextVar
 from typing import Any, Final
 
+from kudu_storage.common.process.forks import after_fork_in_child
 from kudu_storage.errors import CalledWithin
-from kudu_storage.process.forks import after_fork_in_child
 
 
 class AsyncBlock:

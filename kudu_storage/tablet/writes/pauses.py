@@ -4,7 +4,7 @@ import os
 import time
 
 from kudu_storage._native.base import StepEvent
-from kudu_storage.background.deferred_logging import DEFERRED, get_logger
+from kudu_storage.common.background.deferred_logging import DEFERRED, get_logger
 from kudu_storage.common.structs import struct
 from kudu_storage.common.time_limits import LONG_WAIT_S, require_wanted, wait_slice_s
 from kudu_storage.errors import WaitTimeout

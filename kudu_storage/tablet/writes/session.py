@@ -30,12 +30,13 @@ from typing import TYPE_CHECKING, Any, Final
 
 from kudu_storage._native.base import StepLock, finalizer, interruptible, uninterrupted
 from kudu_storage._native.rows import Gatherer, RowBatch
-from kudu_storage.background.blocking import withdrawable
-from kudu_storage.background.deferred_logging import get_logger
-from kudu_storage.background.threads import Timer, is_background_thread, start_thread
 from kudu_storage.common import hybrid_time
 from kudu_storage.common.arguments import bounded, milliseconds, seconds
+from kudu_storage.common.background.blocking import withdrawable
+from kudu_storage.common.background.deferred_logging import get_logger
+from kudu_storage.common.background.threads import Timer, is_background_thread, start_thread
 from kudu_storage.common.limits import MIB
+from kudu_storage.common.process.process_end import fail_exit, is_clean_exit
 from kudu_storage.common.sizes import parse_bytes
 from kudu_storage.common.times import Duration
 from kudu_storage.errors import (
@@ -53,7 +54,6 @@ from kudu_storage.errors import (
     SchemaMismatch,
     SessionFull,
 )
-from kudu_storage.process.process_end import fail_exit, is_clean_exit
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.table.dropped_sessions import note_dropped
 from kudu_storage.table.operations import FlushMode, Record, WriteOperation, schema_of

@@ -33,8 +33,9 @@ from functools import partial
 from kudu_storage._native.base import HybridClock, StepEvent, StepLock, interruptible, uninterrupted
 from kudu_storage._native.rows import Projection, RowBatch, Snapshot
 from kudu_storage._native.tablet import Decision, FailedRow
-from kudu_storage.background.threads import sleep
+from kudu_storage.common.background.threads import sleep
 from kudu_storage.common.opid import OpId
+from kudu_storage.common.process.process_end import Finalizer
 from kudu_storage.common.structs import struct
 from kudu_storage.errors import (
     BadFormat,
@@ -52,7 +53,6 @@ from kudu_storage.errors import (
     Unsupported,
     WaitTimeout,
 )
-from kudu_storage.process.process_end import Finalizer
 from kudu_storage.schema.builder import without_column_ids
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.conditions import Cells, expected_rows_in, version_column_id

@@ -10,8 +10,8 @@ from collections.abc import Callable
 from typing import Any, Final, Protocol
 
 from kudu_storage._native.base import uninterrupted
-from kudu_storage.background.threads import new_lock, start_thread, system_ident
-from kudu_storage.process.forks import after_fork_in_child, refuse_fork_without_hooks
+from kudu_storage.common.background.threads import new_lock, start_thread, system_ident
+from kudu_storage.common.process.forks import after_fork_in_child, refuse_fork_without_hooks
 
 _WORKERS_MAX: Final = 4
 _POLL_S: Final = 0.25

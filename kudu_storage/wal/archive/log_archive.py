@@ -26,10 +26,11 @@ from typing import Any, Final
 
 from kudu_storage._native.base import interruptible, uninterrupted
 from kudu_storage._native.wal import LogWriter
-from kudu_storage.background.deferred_logging import get_logger
 from kudu_storage.common import hybrid_time
+from kudu_storage.common.background.deferred_logging import get_logger
 from kudu_storage.common.backoff import backoff_s
 from kudu_storage.common.disk_errors import disk_error
+from kudu_storage.common.process.forks import after_fork_in_child
 from kudu_storage.errors import (
     DiskError,
     InternalError,
@@ -41,7 +42,6 @@ from kudu_storage.errors import (
 )
 from kudu_storage.fs.files.layout import segment_name
 from kudu_storage.fs.object_stores.paths import RemotePath
-from kudu_storage.process.forks import after_fork_in_child
 from kudu_storage.wal.archive.archiver import Signal, process_archiver
 from kudu_storage.wal.archive.layout import parse_timeline
 from kudu_storage.wal.archive.owner import Claim, successor_of

@@ -7,12 +7,12 @@ from typing import Final, NamedTuple
 
 from google.protobuf.message import DecodeError
 
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import KuduStorageError
 from kudu_storage.fs.files.checked_json import decode_checked
 from kudu_storage.fs.files.layout import INSTANCE, TABLET_META, WALS
 from kudu_storage.fs.instance import read_instance
 from kudu_storage.fs.superblock import read_superblock
-from kudu_storage.protos import pb
 from kudu_storage.wal.lineage import RESTORED
 
 ORIGIN: Final = "origin"

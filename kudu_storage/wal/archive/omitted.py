@@ -6,7 +6,7 @@ from collections.abc import Callable
 from typing import Any
 
 from kudu_storage._native.wal import LogWriter
-from kudu_storage.background.deferred_logging import get_logger
+from kudu_storage.common.background.deferred_logging import get_logger
 from kudu_storage.errors import DiskError, InvalidArgument, KuduStorageError
 from kudu_storage.wal.archive_port import ArchivePort
 from kudu_storage.wal.archive_record import ArchiveRecord, forget_archive, read_record, recorded_facts

@@ -4,7 +4,7 @@ import contextlib
 import errno
 import time
 
-from kudu_storage.background.deferred_logging import DEFERRED, get_logger
+from kudu_storage.common.background.deferred_logging import DEFERRED, get_logger
 from kudu_storage.common.shortages import is_shortage
 from kudu_storage.errors import DiskError
 from kudu_storage.wal.archive_record import (

@@ -16,13 +16,13 @@ from typing import Final
 from google.protobuf.message import DecodeError
 
 from kudu_storage.common.limits import SEGMENT_HEADER_BYTES_MAX
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import CorruptionError, DiskError, MissingKey
 from kudu_storage.fs.files.encryption import HEADER_BYTES, MAGIC, FileCipher, apply_cipher, content_offset
 from kudu_storage.fs.files.layout import ARCHIVED_KEYS, segment_name, segment_sequence
 from kudu_storage.fs.files.permissions import Permissions
 from kudu_storage.fs.files.server_keys import DirectoryKey
 from kudu_storage.fs.instance import Instance, instance_bytes
-from kudu_storage.protos import pb
 from kudu_storage.wal.archive.latest import LATEST, Latest, parse_latest
 from kudu_storage.wal.archive.layout import EXPIRED, key_name, temporary_name, timeline_name
 from kudu_storage.wal.archive.log_origin import ORIGIN, Origin

@@ -4,12 +4,12 @@ import os
 from dataclasses import dataclass
 
 from kudu_storage.common.opid import MINIMUM_OPID, OpId
+from kudu_storage.common.protos import pb
 from kudu_storage.common.shortages import is_shortage
 from kudu_storage.errors import KuduStorageError
 from kudu_storage.fs.files.encryption import read_cipher
 from kudu_storage.fs.files.layout import tablet_id_by_path
 from kudu_storage.fs.files.presence import is_dir
-from kudu_storage.protos import pb
 from kudu_storage.wal.fill.runs import UNLIMITED, from_first_entry, is_blank_from, next_entry, reopened, scan
 from kudu_storage.wal.loss_record import read_losses
 from kudu_storage.wal.manifest import LogManifest

@@ -5,11 +5,11 @@ from collections.abc import Iterator
 from kudu_storage._native.base import Disk
 from kudu_storage._native.wal import select_entries
 from kudu_storage.common.limits import MIB
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import Contradiction
 from kudu_storage.fs.files.encryption import apply_cipher, content_offset, new_file
 from kudu_storage.fs.files.replacement import replacing
 from kudu_storage.fs.files.server_keys import DirectoryKey
-from kudu_storage.protos import pb
 from kudu_storage.wal.fill.histories import OpHistory
 from kudu_storage.wal.fill.runs import Draft, Run, batches, reopened, scan
 from kudu_storage.wal.log_recovery import footer_bytes

@@ -12,9 +12,9 @@ import itertools
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
 
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import InvalidArgument, MissingKey, NotFound
 from kudu_storage.fs.files.layout import segment_name
-from kudu_storage.protos import pb
 from kudu_storage.wal.fill.bridging import Bridging
 from kudu_storage.wal.fill.copies import Backups, LogFiles, source_files
 from kudu_storage.wal.fill.histories import OpHistory, Part, joined, parts_of

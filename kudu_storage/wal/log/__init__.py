@@ -28,8 +28,8 @@ from kudu_storage._native.wal import (
     payload_blocks,
     seconds_of,
 )
-from kudu_storage.background.blocking import close_in_thread, withdrawable
-from kudu_storage.background.openings import open_in_thread, wait_for_cancelled_openings
+from kudu_storage.common.background.blocking import close_in_thread, withdrawable
+from kudu_storage.common.background.openings import open_in_thread, wait_for_cancelled_openings
 from kudu_storage.common.backup_results import BackupResult, Progress
 from kudu_storage.common.limits import MIB
 from kudu_storage.common.opid import OpId

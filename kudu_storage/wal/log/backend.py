@@ -12,6 +12,8 @@ from typing import Any, Protocol
 from kudu_storage._native.base import Gate, uninterrupted
 from kudu_storage._native.wal import Entry, LogWriter
 from kudu_storage.common.opid import OpId
+from kudu_storage.common.process.process_end import Finalizer, at_worker_end
+from kudu_storage.common.process.weak_members import WeakMembers
 from kudu_storage.common.sizes import parse_bytes, whole_number
 from kudu_storage.common.times import Duration
 from kudu_storage.errors import (
@@ -31,8 +33,6 @@ from kudu_storage.errors import (
 )
 from kudu_storage.fs.files.layout import ARCHIVE_RECORD
 from kudu_storage.fs.files.presence import exists
-from kudu_storage.process.process_end import Finalizer, at_worker_end
-from kudu_storage.process.weak_members import WeakMembers
 from kudu_storage.wal.anchors import Anchor, AnchorRegistry
 from kudu_storage.wal.asyncio_support import Awaiting
 from kudu_storage.wal.closed_segments import ClosedSegments
@@ -52,7 +52,7 @@ from kudu_storage.wal.retention import GcPlan, GcResult
 from kudu_storage.wal.segment_list import SegmentList
 from kudu_storage.wal.short_runs import ARCHIVE_PATIENCE_S, OPENINGS_MAX, AnchorRecord
 from kudu_storage.wal.tail_reader import LogFollower
-lazy from kudu_storage.background.deferred_logging import get_logger
+lazy from kudu_storage.common.background.deferred_logging import get_logger
 lazy from kudu_storage.wal.archive.omitted import OmittedArchive
 lazy from kudu_storage.wal.archive_port import ArchivePort
 lazy from kudu_storage.wal.auto_gc import start_auto_gc

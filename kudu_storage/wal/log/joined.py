@@ -11,17 +11,17 @@ from typing import Any
 
 from kudu_storage._native.base import interruptible, uninterrupted
 from kudu_storage._native.wal import Entry, SharedWriter, Truncations, seconds_of
-from kudu_storage.background.blocking import CLOSING_PATIENCE_S
-from kudu_storage.background.deferred_logging import get_logger
-from kudu_storage.background.threads import is_background_thread, start_thread
+from kudu_storage.common.background.blocking import CLOSING_PATIENCE_S
+from kudu_storage.common.background.deferred_logging import get_logger
+from kudu_storage.common.background.threads import is_background_thread, start_thread
 from kudu_storage.common.opid import MINIMUM_OPID, OpId
+from kudu_storage.common.process.process_end import Finalizer
+from kudu_storage.common.process.process_state import SILENT_S
 from kudu_storage.common.shortages import is_shortage
 from kudu_storage.common.time_limits import GIVE_UP_POLL_S, is_given_up, limited
 from kudu_storage.common.times import Duration
 from kudu_storage.errors import InvalidArgument, KuduStorageError, LogPoisoned, OutOfMemory, WaitTimeout
 from kudu_storage.fs.files.byte_locks import is_locked
-from kudu_storage.process.process_end import Finalizer
-from kudu_storage.process.process_state import SILENT_S
 from kudu_storage.wal.archive_port import ArchivePort
 from kudu_storage.wal.asyncio_support import within
 from kudu_storage.wal.closed_segments import ClosedSegments

@@ -9,6 +9,9 @@ from typing import Final
 
 from kudu_storage._native.base import uninterrupted
 from kudu_storage._native.wal import LogWriter, Truncations, seconds_of
+from kudu_storage.common.process.descriptors import require_descriptors
+from kudu_storage.common.process.machine_cores import usable_cores
+from kudu_storage.common.process.process_end import Finalizer
 from kudu_storage.common.shortages import is_shortage
 from kudu_storage.common.times import Duration
 from kudu_storage.errors import (
@@ -17,9 +20,6 @@ from kudu_storage.errors import (
     NoSpace,
     OutOfMemory,
 )
-from kudu_storage.process.descriptors import require_descriptors
-from kudu_storage.process.machine_cores import usable_cores
-from kudu_storage.process.process_end import Finalizer
 from kudu_storage.wal.anchors import AnchorRegistry
 from kudu_storage.wal.closed_segments import ClosedSegments
 from kudu_storage.wal.consumer_positions import ConsumerPositions

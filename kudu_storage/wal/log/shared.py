@@ -7,12 +7,12 @@ from collections.abc import Callable
 from typing import Any
 
 from kudu_storage._native.wal import Entry, LogAppender
-from kudu_storage.background.threads import refuse_eventlet
+from kudu_storage.common.background.threads import refuse_eventlet
 from kudu_storage.common.opid import OpId
+from kudu_storage.common.process.forks import PerProcess, refuse_fork_without_hooks
 from kudu_storage.common.time_limits import limited
 from kudu_storage.common.times import Duration
 from kudu_storage.errors import KuduStorageError, Unsupported
-from kudu_storage.process.forks import PerProcess, refuse_fork_without_hooks
 from kudu_storage.wal.consumer_positions import ConsumerLag
 from kudu_storage.wal.log.backend import Front, LogBackend
 from kudu_storage.wal.log.joined import JoinedBackend

@@ -16,11 +16,11 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from kudu_storage._native.base import Gate, LockFile
-from kudu_storage.background.deferred_logging import get_logger
-from kudu_storage.background.threads import Thread
+from kudu_storage.common.background.deferred_logging import get_logger
+from kudu_storage.common.background.threads import Thread
+from kudu_storage.common.protos import pb, unknown_fields
 from kudu_storage.errors import KuduStorageError, LogClosed, OutOfMemory
 from kudu_storage.fs.files.rights import Rights
-from kudu_storage.protos import pb, unknown_fields
 from kudu_storage.wal.scrub.items import Item, Listing, problem_of
 from kudu_storage.wal.scrub.progress import FILE, Progress, read_progress, write_progress
 from kudu_storage.wal.scrub.reader import DiskReader

@@ -8,8 +8,8 @@ import errno
 from typing import Final
 
 from kudu_storage._native.wal import SharedWriter
-from kudu_storage.background.deferred_logging import get_logger
-from kudu_storage.background.threads import start_thread
+from kudu_storage.common.background.deferred_logging import get_logger
+from kudu_storage.common.background.threads import start_thread
 from kudu_storage.common.time_limits import LONG_WAIT_S, limited
 from kudu_storage.errors import CorruptionError, KuduStorageError, LogClosed, NoSpace, WaitTimeout
 from kudu_storage.wal.shared.anchors import SharedAnchors

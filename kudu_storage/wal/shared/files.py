@@ -15,7 +15,7 @@ from typing import Final
 
 from kudu_storage._native.base import Disk, InheritingDisk, LockFile, uninterrupted
 from kudu_storage._native.wal import PAGE_BYTES
-from kudu_storage.background.threads import sleep
+from kudu_storage.common.background.threads import sleep
 from kudu_storage.common.disk_errors import disk_error
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import DiskError, KuduStorageError, LogLocked, Unsupported

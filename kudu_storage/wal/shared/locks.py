@@ -15,12 +15,12 @@ from typing import Final
 
 from kudu_storage._native.base import LockFile, interruptible, uninterrupted
 from kudu_storage._native.wal import PAGE_BYTES, SharedPage, holder_pid_in
-from kudu_storage.background.deferred_logging import DEFERRED, get_logger
+from kudu_storage.common.background.deferred_logging import DEFERRED, get_logger
+from kudu_storage.common.process.process_state import is_stopped
+from kudu_storage.common.process.unpatched import original
 from kudu_storage.common.time_limits import LONG_WAIT_S, deadline, require_wanted
 from kudu_storage.errors import LogClosed, NoSpace, WaitTimeout
 from kudu_storage.fs.files.byte_locks import read_beside_locks, set_lock
-from kudu_storage.process.process_state import is_stopped
-from kudu_storage.process.unpatched import original
 from kudu_storage.wal.shared.layout import Cell, Lock
 
 _log = get_logger(__name__)

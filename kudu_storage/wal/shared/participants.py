@@ -7,9 +7,9 @@ from typing import Any, NamedTuple
 
 from kudu_storage._native.base import LockFile
 from kudu_storage._native.wal import SharedPage
+from kudu_storage.common.process.process_state import is_stopped
 from kudu_storage.errors import LimitExceeded
 from kudu_storage.fs.files.byte_locks import is_locked, set_lock
-from kudu_storage.process.process_state import is_stopped
 from kudu_storage.wal.lock_space import PARTICIPANT_BYTES, PARTICIPANTS_MAX, reserve_lock_space
 from kudu_storage.wal.missing_log import LOCK_NAME
 from kudu_storage.wal.shared.layout import Cell, Field, Lock, field_of

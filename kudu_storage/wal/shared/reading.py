@@ -8,7 +8,7 @@ from contextlib import AbstractContextManager, suppress
 from typing import Any
 
 from kudu_storage._native.wal import Extent, LogWriter
-from kudu_storage.background.blocking import withdrawable
+from kudu_storage.common.background.blocking import withdrawable
 from kudu_storage.common.time_limits import GIVE_UP_POLL_S, given_up_when, limited
 from kudu_storage.errors import KuduStorageError, WaitTimeout
 from kudu_storage.wal.asyncio_support import sleep

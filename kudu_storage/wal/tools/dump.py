@@ -15,9 +15,9 @@ from collections.abc import Callable, Iterator
 from typing import Any, BinaryIO, Final, Literal, TextIO
 
 from kudu_storage._native.base import bytes_field
+from kudu_storage.common.protos import enum_name
+from kudu_storage.common.protos.text import debug_string, short_debug_string
 from kudu_storage.errors import BadFormat, InvalidArgument
-from kudu_storage.protos import enum_name
-from kudu_storage.protos.text import debug_string, short_debug_string
 from kudu_storage.schema.schema import Schema
 from kudu_storage.wal.reader import Segment, open_segment
 from kudu_storage.wal.tools.entries import (

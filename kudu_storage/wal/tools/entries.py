@@ -8,8 +8,8 @@ from typing import Any, Final
 
 lazy from google.protobuf.message import DecodeError
 
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import BadFormat, CorruptionError, Unsupported
-from kudu_storage.protos import pb
 from kudu_storage.schema.row_codec import RowOperation, decode_row_operations
 from kudu_storage.schema.schema import Schema
 from kudu_storage.wal.reader import Segment

@@ -12,9 +12,9 @@ from typing import Any
 
 from kudu_storage.common.hybrid_time import parse_time, time_text
 from kudu_storage.common.opid import OpId
+from kudu_storage.common.protos import enum_name
+from kudu_storage.common.protos.text import short_debug_string
 from kudu_storage.errors import CorruptionError, InvalidArgument, Unsupported
-from kudu_storage.protos import enum_name
-from kudu_storage.protos.text import short_debug_string
 from kudu_storage.schema.cell_text import debug_text
 from kudu_storage.schema.row_codec import RowOperation
 from kudu_storage.schema.schema import ColumnSchema, Schema

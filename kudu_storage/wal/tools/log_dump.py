@@ -7,9 +7,9 @@ but the segments, read-only, and `out`.
 import os
 from typing import BinaryIO, TextIO
 
+from kudu_storage.common.protos import pb
+from kudu_storage.common.protos.text import debug_string
 from kudu_storage.errors import KuduStorageError
-from kudu_storage.protos import pb
-from kudu_storage.protos.text import debug_string
 from kudu_storage.wal.missing_log import is_log, no_log
 from kudu_storage.wal.report import Problem, SegmentReport
 from kudu_storage.wal.tools.dump import binary_or_text_writer, parse_print_type, print_segment

@@ -14,8 +14,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final, Literal, NamedTuple
 
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import BadFormat, Collected, Contradiction, KuduStorageError, NotFound
-from kudu_storage.protos import pb
 from kudu_storage.wal.log_files import small_faults, verdict_of
 from kudu_storage.wal.manifest import LogManifest
 from kudu_storage.wal.missing_log import is_log, no_log

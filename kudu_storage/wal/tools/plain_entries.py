@@ -10,7 +10,7 @@ import struct
 from typing import Final
 
 from kudu_storage.common.hybrid_time import time_text, to_micros
-from kudu_storage.protos import pb
+from kudu_storage.common.protos import pb
 from kudu_storage.schema import types
 from kudu_storage.schema.schema import ColumnSchema
 

@@ -21,7 +21,7 @@ from typing import Any
 
 from support.real_kudu import oracle
 
-from kudu_storage.protos import message_class
+from kudu_storage.common.protos import message_class
 from kudu_storage.rpc.core.framing import FrameReader, parse_request, parse_response
 
 PLAIN = ["--rpc_encryption=disabled", "--rpc_authentication=disabled"]

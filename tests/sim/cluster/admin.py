@@ -8,8 +8,8 @@ from typing import Any
 
 from kudu_servers.master.rules.flags import FLAGS as MASTER_FLAGS
 from kudu_servers.tserver.flags import FLAGS as TSERVER_FLAGS
-from kudu_storage.admin.single_server import SingleServer
 from kudu_storage.cli.online.connection import Connection
+from kudu_storage.client.admin.single_server import SingleServer
 from kudu_storage.client.cluster.addresses import parse_addresses
 from kudu_storage.errors import ClusterError
 from kudu_storage.rpc.proxy import typed_method

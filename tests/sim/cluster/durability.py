@@ -13,8 +13,8 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from kudu_storage.fs.blocks.container import Container
-from kudu_storage.local_replica.replicated import store
-from kudu_storage.local_replica.replicated.log_retention import KeptLog
+from kudu_storage.tablet.replica.replicated import store
+from kudu_storage.tablet.replica.replicated.log_retention import KeptLog
 from kudu_storage.wal import log_recovery
 from kudu_storage.wal.log_gc import Collector
 from sim.cluster.disk_journal import Change, Entry, UnsyncedChanges

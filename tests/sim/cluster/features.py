@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from kudu_servers.master.rules.tables import _CONFIGS
-from kudu_storage.admin.ranges.policy import CONFIRMED_TIME, STORED
+from kudu_storage.client.admin.ranges.policy import CONFIRMED_TIME, STORED
 from kudu_storage.rpc.connection import Call, ClientConnection
 from kudu_storage.rpc.services import Service, ServiceRegistry
 from kudu_storage.table.wire_conditions import VERSION_COLUMN

@@ -32,7 +32,7 @@ from kudu_storage.common.shortages import is_shortage
 from kudu_storage.errors import DiskError, InternalError, NotFound
 from kudu_storage.fs.consensus_metadata import read_consensus_metadata
 from kudu_storage.fs.files.layout import segment_name
-from kudu_storage.local_replica.replicated.log_retention import PEERS_OWNER, KeptLog
+from kudu_storage.tablet.replica.replicated.log_retention import PEERS_OWNER, KeptLog
 from sim.cluster import journal
 from sim.cluster.kernel import kernel
 from sim.cluster.model.raft_history import ReplicaState

@@ -19,9 +19,9 @@ from kudu_servers.tserver import server
 from kudu_storage.client import arrow_writes, batcher
 from kudu_storage.client.cluster import tablets
 from kudu_storage.common.limits import KIB
-from kudu_storage.local_replica.copy import copied_files
-from kudu_storage.local_replica.replicated import recovery
 from kudu_storage.tablet.maintenance import operations
+from kudu_storage.tablet.replica.copy import copied_files
+from kudu_storage.tablet.replica.replicated import recovery
 
 _Turn = Callable[[int], None]
 _KNOBS: dict[str, tuple[_Turn, tuple[int, ...]]] = {}

@@ -20,7 +20,7 @@ def _bug(name: str, what: str, *replacements: tuple[str, str, str]) -> None:
 
 # -- wrong data --------------------------------------------------------------------------------------------------------
 _bug("bootstrap_by_timestamps", "Bootstrap decides by timestamps which writes are already flushed.",
-     ("kudu_storage/local_replica/replicated/recovery.py", "if recovered.has_lost_commits else 0",
+     ("kudu_storage/tablet/replica/replicated/recovery.py", "if recovered.has_lost_commits else 0",
       "if newest_flushed(recovered.rowsets) > recovered.applied_timestamp else 0"),
      ("kudu_storage/tablet/stores/disk_rowset.py",
       "return any(finder.has_change_since(row, timestamp) for finder in self._delta_finders())", "return True"))
@@ -30,7 +30,7 @@ _bug("early_read_latest", "A restarted replica serves READ_LATEST before its pen
 _bug("stale_read_your_writes", "READ_YOUR_WRITES on a restarted replica reads 10 s before its last write.",
      ("kudu_servers/tserver/scans/new_scan.py", "in (READ_LATEST, READ_YOUR_WRITES) and not", "== READ_LATEST and not"),
      ("kudu_servers/tserver/scans/new_scan.py", "self.tablet.oldest_read_time, ", ""),
-     ("kudu_storage/local_replica/replicated/recovery.py",
+     ("kudu_storage/tablet/replica/replicated/recovery.py",
       "recovered.clean_timestamp + 1 if recovered.clean_timestamp else 0",
       "max(recovered.applied_timestamp - (10_000_000 << 12), 0)"))
 _bug("forgotten_clock", "A restarted server forgets how far its hybrid clock was ahead, so a snapshot can change.",
@@ -38,7 +38,7 @@ _bug("forgotten_clock", "A restarted server forgets how far its hybrid clock was
      ("kudu_servers/base/clock_bound.py", "if self._is_restart and wait_s > 0:", "if False:"),
      ("kudu_servers/tablet_replica/bootstrap.py", "replace(recovered, floor=shared.clock.resume())", "recovered"))
 _bug("reused_ids", "Bootstrap takes the counter of an auto-incrementing column from the live rows.",
-     ("kudu_storage/local_replica/replicated/recovery.py", "    recovered.rows.share()\n", """\
+     ("kudu_storage/tablet/replica/replicated/recovery.py", "    recovered.rows.share()\n", """\
     recovered.rows.share()
     from kudu_storage._native.tablet import highest_number
     from kudu_storage._native.rows import RowLayout

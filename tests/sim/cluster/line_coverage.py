@@ -20,7 +20,7 @@ import coverage
 
 from sim.cluster import error_branches
 
-PACKAGES = ("consensus", "kudu_servers", "kudu_storage/local_replica/replicated", "kudu_storage/client/cluster")
+PACKAGES = ("consensus", "kudu_servers", "kudu_storage/tablet/replica/replicated", "kudu_storage/client/cluster")
 # By file, the pairs of lines between which control has passed.
 Arcs = Mapping[str, set[tuple[int, int]]]
 

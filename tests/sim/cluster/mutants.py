@@ -17,15 +17,15 @@ AREAS = {
     "durability": ("consensus/member/{metadata,log_port}", "consensus/raft/durability",
                    "kudu_storage/wal/log_{inspection,recovery}", "kudu_storage/tablet/stores/metadata",
                    "kudu_storage/fs/blocks/container"),
-    "log GC": ("kudu_storage/local_replica/replicated/{log_retention,log_start}", "kudu_storage/wal/log_gc"),
+    "log GC": ("kudu_storage/tablet/replica/replicated/{log_retention,log_start}", "kudu_storage/wal/log_gc"),
     "retries": ("kudu_storage/client/cluster/{writer,retry_policy,request_ids,attempts,write_order}",
-                "kudu_storage/local_replica/replicated/results_file"),
+                "kudu_storage/tablet/replica/replicated/results_file"),
     "elections": ("consensus/raft/{vote_protocol,election}", "kudu_servers/tablet_manager/tombstone"),
     "re-replication": ("kudu_servers/master/{rules/replication,leader/replica_tasks}",
                        "kudu_servers/tablet_manager/incoming_copy"),
-    "bootstrap": ("kudu_storage/local_replica/{replicated,lifecycle}/recovery", "consensus/member/recovery",
+    "bootstrap": ("kudu_storage/tablet/replica/{replicated,lifecycle}/recovery", "consensus/member/recovery",
                   "kudu_servers/tablet_replica/bootstrap"),
-    "the stream": ("kudu_storage/changes/rounds", "kudu_storage/client/cluster/{change_feed,change_watch}"),
+    "the stream": ("kudu_storage/table/changes/rounds", "kudu_storage/client/cluster/{change_feed,change_watch}"),
 }
 _SHIFTED = {ast.Lt: ast.LtE, ast.LtE: ast.Lt, ast.Gt: ast.GtE, ast.GtE: ast.Gt, ast.Add: ast.Sub, ast.Sub: ast.Add}
 # A change within these can only alter a text, or the product's checks of itself.

@@ -13,7 +13,7 @@ from kudu_servers.tablet_manager.incoming_copy import IncomingCopy
 from kudu_servers.tablet_manager.tombstone import Tombstone
 from kudu_servers.tablet_replica.maintenance import ReplicaMaintenance
 from kudu_servers.tablet_replica.replicated import ReplicatedTablet
-from kudu_storage.local_replica.replicated.log_retention import KeptLog
+from kudu_storage.tablet.replica.replicated.log_retention import KeptLog
 from kudu_storage.wal import log_inspection
 from sim.cluster import journal, messages
 from sim.cluster.invariants import after

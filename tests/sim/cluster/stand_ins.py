@@ -16,7 +16,7 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 
 from kudu_servers.base import lifecycle, memory
 from kudu_storage._native import tablet as native_tablet
-from kudu_storage.process import machine_cores
+from kudu_storage.common.process import machine_cores
 from kudu_storage.tablet.scans import served_scan
 
 _CPUS = {0, 1}

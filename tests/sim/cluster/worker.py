@@ -37,7 +37,7 @@ if "--coverage" in sys.argv:
 
     _tracer = Tracer()      # before the product is imported
 
-from kudu_storage.protos import message_class, pool
+from kudu_storage.common.protos import message_class, pool
 from sim.cluster import (
     durability,
     features,
@@ -63,7 +63,7 @@ if _RUNS_SCRIPTS:
 
 # An import in the middle of a run would take another course depending on which bytecode is cached.
 _PACKAGES = ("kudu_storage", "consensus", "kudu_servers")
-_UNUSED = ("kudu_servers.local", ".__main__", "kudu_storage.query.arrow_")
+_UNUSED = ("kudu_servers.local", ".__main__", "kudu_storage.table.sql.arrow_")
 _MODULES = ("encodings.idna", "encodings.ascii", "concurrent.futures.thread", "pyarrow.compute", "pyarrow.parquet",
             "anyio._backends._asyncio", "anyio.to_thread", "uvicorn", "glob", "_strptime")
 _SERVICES = ("kudu.master.MasterService", "kudu.tserver.TabletServerService", "kudu.tserver.TabletServerAdminService",

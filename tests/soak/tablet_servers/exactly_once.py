@@ -11,7 +11,7 @@ from random import Random
 
 from support.real_kudu.oracle import Server
 
-from kudu_storage.protos import message_class
+from kudu_storage.common.protos import message_class
 from kudu_storage.schema.row_codec import RowOp, encode_row_operations
 from soak.harness import Broken
 from soak.tablet_servers.stage import NO_RESPONSE, NotYet, Stage, name_of

@@ -10,11 +10,11 @@ from random import Random
 from support.real_kudu.oracle import Server
 
 import kudu_storage.client as kudu
-from kudu_storage.admin.membership import Membership
-from kudu_storage.admin.single_server import CONSENSUS, TABLET_SERVER_ADMIN
+from kudu_storage.client.admin.membership import Membership
+from kudu_storage.client.admin.single_server import CONSENSUS, TABLET_SERVER_ADMIN
 from kudu_storage.client.alterer import TableChanges
 from kudu_storage.client.cluster.deadlines import Deadline
-from kudu_storage.protos import message_class
+from kudu_storage.common.protos import message_class
 from soak.harness import Broken, paused
 from soak.tablet_servers.stage import Group, NotYet, Stage, name_of
 from soak.tablet_servers.workload import Workload

@@ -13,16 +13,16 @@ from support.waiting import until_result
 
 import kudu_storage.client as kudu
 from kudu_storage._native.rows import RowBatch, decode_rowwise
-from kudu_storage.admin.single_server import SingleServer
 from kudu_storage.client import aio
+from kudu_storage.client.admin.single_server import SingleServer
 from kudu_storage.client.cluster.addresses import parse_addresses
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.servers import TABLET_SERVER
 from kudu_storage.client.cluster.statuses import error_of
 from kudu_storage.client.cluster.tablet_scan import AT_SNAPSHOT
 from kudu_storage.client.cluster.writer import Refused
+from kudu_storage.common.protos import enum_name, message_class
 from kudu_storage.errors import ClusterError, RpcError
-from kudu_storage.protos import enum_name, message_class
 from kudu_storage.rpc.proxy import Answer, CallOptions
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.row_values import UNSET

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from kudu_storage.protos import message_class
+from kudu_storage.common.protos import message_class
 from soak.harness import Broken
 from soak.tablet_servers.history import ABSENT, Operation, require_linearizable
 from soak.tablet_servers.linked_list import require_links

@@ -30,9 +30,9 @@ from support.fixtures import fixtures_root
 from kudu_storage._native.base import Disk
 from kudu_storage._native.rows import ColumnBlock
 from kudu_storage._native.stores import BlockSink, CFileReader, CFileWriter, ColumnCursor
+from kudu_storage.common.protos import message_class
 from kudu_storage.fs.files.memory_file import create_memory_file
 from kudu_storage.fs.files.pb_container import read_container
-from kudu_storage.protos import message_class
 from kudu_storage.tablet.cfile.block_source import BlockSource
 
 crc32c = crcmod.predefined.mkPredefinedCrcFun("crc-32c")

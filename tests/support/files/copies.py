@@ -25,9 +25,9 @@ from kudu_storage import Tablet
 from kudu_storage.fs.blocks import open_block_manager
 from kudu_storage.fs.file_system import format_file_system
 from kudu_storage.fs.roots import ServerRoots, server_roots
-from kudu_storage.replay.log_replay import replay_files
 from kudu_storage.rpc import Server, Service, ServiceRegistry
 from kudu_storage.rpc.services import LATER, Request
+from kudu_storage.tablet.bootstrap.log_replay import replay_files
 
 SOURCE = "f" * 32
 OPTIONS: dict[str, Any] = {"segment_size": "64KiB", "rowset_size": 6000, "maintenance": "manual"}

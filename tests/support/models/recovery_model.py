@@ -11,7 +11,7 @@ import kudu_storage.client as kudu
 from kudu_storage import Tablet
 from kudu_storage.fs.files.key_providers import ClusterKey
 from kudu_storage.fs.roots import server_roots
-from kudu_storage.keys.rotation import rotate_key
+from kudu_storage.tablet.replica.key_rotation import rotate_key
 
 Rows = dict[int, dict[str, Any]]
 

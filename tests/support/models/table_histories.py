@@ -11,7 +11,7 @@ from decimal import Decimal
 
 import kudu_storage.client as kudu
 from kudu_servers.local.tables import create_table
-from kudu_storage.backup.definition import definition_of
+from kudu_storage.client.backup.definition import definition_of
 
 UTC = datetime.UTC
 # Each column's type with its settings, and its default.

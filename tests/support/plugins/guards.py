@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 from sim.cluster.kernel import kernel
 
-from kudu_storage.process import child_output
+from kudu_storage.common.process import child_output
 
 _PROCESS_EVENTS = {"subprocess.Popen", "os.fork", "os.forkpty", "os.posix_spawn", "os.system"}
 

@@ -15,7 +15,7 @@ from consensus.raft.messages import Kind, Message, Run, UpdateRequest
 from consensus.raft.state import Recovered
 from consensus.transport import Endpoint, IncomingCall, LogBatches, Operations
 from consensus.transport._native import ops_field, split_request
-from kudu_storage.protos import message_class
+from kudu_storage.common.protos import message_class
 
 OPS_PER_REQUEST_MAX = 50
 

@@ -14,11 +14,11 @@ from support.real_kudu import oracle
 from support.wal.typed_entries import commit, replicate
 
 from kudu_storage import Log
+from kudu_storage.common.protos import message_class
 from kudu_storage.fs.consensus_metadata import TYPE as CMETA_TYPE
 from kudu_storage.fs.consensus_metadata import write_consensus_metadata
 from kudu_storage.fs.superblock import TYPE as SUPERBLOCK_TYPE
 from kudu_storage.fs.superblock import write_superblock
-from kudu_storage.protos import message_class
 from kudu_storage.schema import types
 from kudu_storage.schema.row_codec import RowOp, encode_row_operations
 from kudu_storage.schema.schema import ColumnSchema, Schema

@@ -18,12 +18,12 @@ from kudu_servers.tablet_replica.replicated import ReplicatedTablet
 from kudu_servers.tablet_replica.shared import Shared, TabletOptions
 from kudu_servers.tserver.writes import write_handler
 from kudu_storage._native.base import HybridClock
+from kudu_storage.common.protos import message_class
 from kudu_storage.fs.consensus_metadata import write_consensus_metadata
 from kudu_storage.fs.file_system import format_file_system, server_instance
 from kudu_storage.fs.roots import server_roots
 from kudu_storage.fs.superblock import write_superblock
 from kudu_storage.fs.tenancy import open_tenant
-from kudu_storage.protos import message_class
 from kudu_storage.rpc import Channel
 from kudu_storage.rpc.proxy import CallOptions, Proxy
 from kudu_storage.rpc.services import Service

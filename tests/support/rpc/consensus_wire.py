@@ -4,7 +4,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Any
 
-from kudu_storage.protos import message_class
+from kudu_storage.common.protos import message_class
 
 TABLET = "0123456789abcdef0123456789abcdef"
 NO_OP, WRITE, CHANGE_CONFIG = 1, 3, 5

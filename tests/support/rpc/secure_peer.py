@@ -9,7 +9,7 @@ from typing import Any
 
 from support.rpc.rpc_pair import until
 
-from kudu_storage.protos import message_class
+from kudu_storage.common.protos import message_class
 from kudu_storage.rpc import ConnectionOptions
 from kudu_storage.rpc.connection import ClientConnection
 from kudu_storage.rpc.core.framing import (

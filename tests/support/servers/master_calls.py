@@ -6,7 +6,7 @@ import uuid
 from typing import Any
 
 from consensus.transport.addresses import split_address
-from kudu_storage.protos import message_class
+from kudu_storage.common.protos import message_class
 from kudu_storage.rpc import CallOptions, Channel, Proxy, Request, Server, Service, ServiceRegistry
 from kudu_storage.rpc.proxy import typed_method
 from kudu_storage.schema.row_codec import encode_row_operations

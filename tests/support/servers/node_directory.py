@@ -4,8 +4,8 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from support.waiting import until
 
 from kudu_servers import Master, TabletServer
-from kudu_storage.admin.alterations import set_properties
 from kudu_storage.client import aio
+from kudu_storage.client.admin.alterations import set_properties
 from kudu_storage.client.cluster.deadlines import Deadline
 
 _FLAGS = {"rpc_bind_addresses": "127.0.0.1:0", "webserver_enabled": False}

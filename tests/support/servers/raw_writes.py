@@ -10,7 +10,7 @@ from support.waiting import wait_until
 
 import kudu_storage.client as kudu
 from kudu_storage.client.cluster.deadlines import Deadline
-from kudu_storage.protos import pb
+from kudu_storage.common.protos import pb
 from kudu_storage.table.conditions import values_of
 from kudu_storage.table.wire_conditions import cells_of
 

@@ -12,7 +12,7 @@ from support.waiting import WAIT_S, Seldom, until_result
 
 from consensus.transport.addresses import split_address
 from consensus.transport.codes import TabletError
-from kudu_storage.protos import enum_name, pool
+from kudu_storage.common.protos import enum_name, pool
 from kudu_storage.rpc import CallOptions, Channel, ConnectionOptions, Proxy
 from kudu_storage.rpc.proxy import typed_method
 

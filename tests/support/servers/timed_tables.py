@@ -4,9 +4,9 @@ from __future__ import annotations
 import time
 
 from kudu_servers.local.tables import schema_of
-from kudu_storage.admin.alterations import set_properties
-from kudu_storage.admin.ranges.policy import PREFIX
-from kudu_storage.backup.definition import definition_of
+from kudu_storage.client.admin.alterations import set_properties
+from kudu_storage.client.admin.ranges.policy import PREFIX
+from kudu_storage.client.backup.definition import definition_of
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.partitioning import HashLevel, KeyRange, Partitions
 

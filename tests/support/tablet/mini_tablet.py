@@ -21,10 +21,10 @@ from kudu_storage._native.base import Disk
 from kudu_storage._native.rows import RowLayout, Snapshot
 from kudu_storage._native.stores import ColumnCursor, DeltaMemStore, DeltaRun, RowScan, encode_change
 from kudu_storage._native.tablet import MissedChanges
+from kudu_storage.common.protos import message_class
 from kudu_storage.fs.blocks import BlockManager, BlockOptions, open_block_manager
 from kudu_storage.fs.blocks.directories import create_directories
 from kudu_storage.fs.superblock import TYPE
-from kudu_storage.protos import message_class
 from kudu_storage.schema.schema import Schema
 from kudu_storage.tablet.maintenance.compaction import (
     MergeInput,

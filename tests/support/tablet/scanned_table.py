@@ -10,7 +10,7 @@ from typing import Any
 
 import kudu_storage.client as client
 from kudu_storage import Tablet
-from kudu_storage.protos import message_class
+from kudu_storage.common.protos import message_class
 from kudu_storage.schema.keys import encode_key
 from kudu_storage.schema.raw_cells import cell_of
 from kudu_storage.schema.schema import ColumnSchema

@@ -6,12 +6,12 @@ from support.tablet.write_requests import SCHEMA, TABLET
 
 from kudu_storage._native.base import HybridClock
 from kudu_storage.common.hybrid_time import from_micros
+from kudu_storage.common.protos import message_class
 from kudu_storage.fs.consensus_metadata import read_consensus_metadata, write_consensus_metadata
 from kudu_storage.fs.file_system import format_file_system, server_instance
 from kudu_storage.fs.roots import server_roots
-from kudu_storage.local_replica.replicated import BlockCache
-from kudu_storage.local_replica.replicated.store import ReplicaStore
-from kudu_storage.protos import message_class
+from kudu_storage.tablet.replica.replicated import BlockCache
+from kudu_storage.tablet.replica.replicated.store import ReplicaStore
 from kudu_storage.tablet.stores.limits import RowLimits
 
 SECOND = from_micros(1_000_000)

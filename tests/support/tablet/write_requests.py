@@ -4,7 +4,7 @@ from __future__ import annotations
 import struct
 from dataclasses import replace
 
-from kudu_storage.protos import message_class
+from kudu_storage.common.protos import message_class
 from kudu_storage.schema import types
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.schema import ColumnSchema, Schema

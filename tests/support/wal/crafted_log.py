@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from support.wal import wal_format as spec
 
-from kudu_storage.protos import message_class
+from kudu_storage.common.protos import message_class
 from kudu_storage.schema import types
 from kudu_storage.schema.row_codec import RowOp, encode_row_operations
 from kudu_storage.schema.schema import ColumnSchema, Schema

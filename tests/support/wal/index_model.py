@@ -6,7 +6,7 @@ from pathlib import Path
 
 from support.wal import wal_format as spec
 
-from kudu_storage.protos import message_class
+from kudu_storage.common.protos import message_class
 from kudu_storage.wal.log_index import SLOT_BYTES, SLOTS_PER_CHUNK, chunk_name
 
 Slots = dict[int, tuple[int, int, int]]

@@ -20,8 +20,8 @@ from typing import Any
 from kudu_storage import Log
 from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.common.opid import OpId
+from kudu_storage.common.protos import message_class
 from kudu_storage.errors import NoSpace
-from kudu_storage.protos import message_class
 from kudu_storage.wal.tools.verify import verify
 
 

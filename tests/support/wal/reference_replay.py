@@ -19,8 +19,8 @@ from typing import Any
 from kudu_storage.common.hybrid_time import TIMESTAMP_MAX
 from kudu_storage.common.limits import CELL_BYTES_MAX
 from kudu_storage.common.opid import MINIMUM_OPID, OpId
+from kudu_storage.common.protos import enum_name
 from kudu_storage.errors import Contradiction, MissingOperations
-from kudu_storage.protos import enum_name
 from kudu_storage.schema.keys import encode_key
 from kudu_storage.schema.row_codec import RowOp, RowOperation, decode_row_operations
 from kudu_storage.schema.schema import Schema

@@ -5,7 +5,7 @@ from collections.abc import Iterable
 from typing import Any
 
 from kudu_storage.common.opid import OpId
-from kudu_storage.protos import message_class
+from kudu_storage.common.protos import message_class
 
 NO_OP, WRITE_OP = 1, 3
 

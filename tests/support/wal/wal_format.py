@@ -26,6 +26,7 @@ import crcmod.predefined
 import lz4.block
 
 from kudu_storage.common.limits import ENTRY_BATCH_BYTES_MAX, SEGMENT_HEADER_BYTES_MAX
+from kudu_storage.common.protos import message_class
 from kudu_storage.errors import (
     BadChecksum,
     BadFormat,
@@ -36,7 +37,6 @@ from kudu_storage.errors import (
     TornTail,
     Truncated,
 )
-from kudu_storage.protos import message_class
 
 HEADER_MAGIC: Final = b"kudulogf"
 FOOTER_MAGIC: Final = b"closedls"

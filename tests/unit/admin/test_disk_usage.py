@@ -1,8 +1,8 @@
 """How the space of disks is attributed to tablet servers."""
-from kudu_storage.admin.disk_usage import usages_of
-from kudu_storage.admin.health import Report, Survey, SurveyedServer
-from kudu_storage.admin.rebalancing.sizes import Usage
-from kudu_storage.protos import pb
+from kudu_storage.client.admin.disk_usage import usages_of
+from kudu_storage.client.admin.health import Report, Survey, SurveyedServer
+from kudu_storage.client.admin.rebalancing.sizes import Usage
+from kudu_storage.common.protos import pb
 
 
 def server(address, size_bytes, free_bytes_by_device):

@@ -9,13 +9,13 @@ from functools import partial
 import pytest
 from support.effort import EFFORT
 
-from kudu_storage.admin.locations import crowded_location
-from kudu_storage.admin.rebalancing.layout import TabletLayout, replicas_by_location
-from kudu_storage.admin.rebalancing.leaders import plan_transfers
-from kudu_storage.admin.rebalancing.machines import Machines
-from kudu_storage.admin.rebalancing.replicas import Goals, Move, plan_moves
-from kudu_storage.admin.rebalancing.schedule import Schedule
-from kudu_storage.admin.rebalancing.sizes import SwapPlanner, Usage
+from kudu_storage.client.admin.locations import crowded_location
+from kudu_storage.client.admin.rebalancing.layout import TabletLayout, replicas_by_location
+from kudu_storage.client.admin.rebalancing.leaders import plan_transfers
+from kudu_storage.client.admin.rebalancing.machines import Machines
+from kudu_storage.client.admin.rebalancing.replicas import Goals, Move, plan_moves
+from kudu_storage.client.admin.rebalancing.schedule import Schedule
+from kudu_storage.client.admin.rebalancing.sizes import SwapPlanner, Usage
 from kudu_storage.common.limits import MIB
 
 SEEDS = range(int(200 * EFFORT))

@@ -27,7 +27,7 @@ import sys
 from support.models.backed_up_service import Service
 from kudu_storage.fs.files.key_providers import ClusterKey
 from kudu_storage.fs.roots import server_roots
-from kudu_storage.keys.rotation import rotate_key
+from kudu_storage.tablet.replica.key_rotation import rotate_key
 Service(sys.argv[1], key=bytes(range(1, 33))).days(1, 2)
 rotate_key(server_roots("shop"), ClusterKey(bytes(range(1, 33))), ClusterKey(bytes(range(32))))
 """

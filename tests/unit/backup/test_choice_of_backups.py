@@ -15,18 +15,18 @@ from support.commands import run_ours
 from support.files.encryption import KEY, OTHER_KEY, key_service
 from support.ports import reserve_address
 
-from kudu_storage.backup import layout
-from kudu_storage.backup.chains import backups_in, backups_of, open_backup
-from kudu_storage.backup.encryption import Keys
-from kudu_storage.backup.manifest import Manifest, Summer
-from kudu_storage.backup.restoring import chain_to_restore
-from kudu_storage.backup.staging import staging_in
+from kudu_servers.security.kms import KmsProvider
 from kudu_storage.cli.online.table_backup import BackupTime
+from kudu_storage.client.backup import layout
+from kudu_storage.client.backup.chains import backups_in, backups_of, open_backup
+from kudu_storage.client.backup.encryption import Keys
+from kudu_storage.client.backup.manifest import Manifest, Summer
+from kudu_storage.client.backup.restoring import chain_to_restore
+from kudu_storage.client.backup.staging import staging_in
 from kudu_storage.common.opid import AppliedPoint
 from kudu_storage.errors import BadChecksum, CorruptionError, DiskError, InvalidArgument, NotFound, WrongKey
 from kudu_storage.fs.files.key_providers import ClusterKey
 from kudu_storage.fs.object_stores.paths import root_of
-from kudu_storage.keys.kms import KmsProvider
 
 pytest.importorskip("pyarrow")
 REPOSITORY = Path(__file__).resolve().parents[3]

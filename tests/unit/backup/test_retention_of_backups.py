@@ -5,7 +5,7 @@ import random
 
 import pytest
 
-from kudu_storage.backup.expiry import Retention
+from kudu_storage.client.backup.expiry import Retention
 
 LINKS = {10: 0, 20: 10, 30: 0, 40: 30, 50: 0, 60: 50}
 

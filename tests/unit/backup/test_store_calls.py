@@ -10,7 +10,7 @@ from types import SimpleNamespace
 import pytest
 from support.waiting import wait_until
 
-from kudu_storage.backup.chains import directories_in
+from kudu_storage.client.backup.chains import directories_in
 from kudu_storage.errors import DiskError
 from kudu_storage.fs.object_stores.calls import GRACE_S, Calls
 from kudu_storage.fs.object_stores.paths import RemotePath, StoreAddress, _Store

@@ -5,7 +5,7 @@ import os
 
 import pytest
 
-from kudu_storage.process import control_groups, machine_cores, machine_memory
+from kudu_storage.common.process import control_groups, machine_cores, machine_memory
 
 NONE = "9223372036854771712"
 MOUNT = "40 36 0:36 {} {{}}/{} rw,relatime shared:9 - {} cgroup rw{}"

@@ -18,7 +18,7 @@ from kudu_servers.tablet_replica.memory_gate import HOLD_S
 from kudu_storage import Log
 from kudu_storage._native.stores import BlockCache
 from kudu_storage.common.limits import MIB
-from kudu_storage.process import control_groups
+from kudu_storage.common.process import control_groups
 from kudu_storage.tablet.maintenance.policies import Policy
 from kudu_storage.tablet.maintenance.work_sizes import WorkSizes
 from kudu_storage.tablet.scheduler import Scheduler

@@ -18,11 +18,11 @@ from support.servers.tablet_calls import code, tablet_id
 from support.waiting import WAIT_S, in_loop, until, until_result
 
 from consensus.raft.progress import Health
-from kudu_storage.admin.single_server import SingleServer
+from kudu_storage.client.admin.single_server import SingleServer
 from kudu_storage.common.hybrid_time import from_micros
 from kudu_storage.common.limits import MIB
+from kudu_storage.common.protos import message_class
 from kudu_storage.errors import ClusterError, RemoteError, RpcError
-from kudu_storage.protos import message_class
 from kudu_storage.rpc import CallOptions, Proxy
 
 HOUR_MS = 3_600_000

@@ -22,8 +22,8 @@ from kudu_servers.tserver import clock_check
 from kudu_servers.tserver.server import TabletServer
 from kudu_storage import Log
 from kudu_storage._native.base import HybridClock, system_us
-from kudu_storage.admin.health import judge
-from kudu_storage.admin.survey import SurveySettings, survey
+from kudu_storage.client.admin.health import judge
+from kudu_storage.client.admin.survey import SurveySettings, survey
 from kudu_storage.client.cluster.addresses import Address
 from kudu_storage.client.cluster.cluster import Cluster
 from kudu_storage.common.hybrid_time import AHEAD_US_MAX, from_micros, to_micros

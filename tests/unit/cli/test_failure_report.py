@@ -9,7 +9,7 @@ import pytest
 
 PROGRAM = """
 import asyncio, signal, sys, time, click
-from kudu_storage.admin.advice import Step
+from kudu_storage.client.admin.advice import Step
 from kudu_storage.cli.online.failure_report import reporting_changes
 from kudu_storage.client.shared_loop import SharedLoop
 

@@ -14,7 +14,7 @@ from kudu_storage.fs.consensus_metadata import read_consensus_metadata
 from kudu_storage.fs.file_system import check_file_system, format_file_system
 from kudu_storage.fs.roots import ServerRoots, server_roots
 from kudu_storage.fs.superblock import read_superblock
-from kudu_storage.local_replica.copy import copied_files
+from kudu_storage.tablet.replica.copy import copied_files
 
 PEER = "a" * 32
 

@@ -18,8 +18,8 @@ from kudu_servers.local import LocalCluster
 from kudu_storage import Tablet
 from kudu_storage.cli.sql.statements import split, statements_in
 from kudu_storage.cli.sql.terminal_text import table_pages
-from kudu_storage.directories.scan_source import LazyTablet
-from kudu_storage.process.extras import import_duckdb
+from kudu_storage.common.process.extras import import_duckdb
+from kudu_storage.embedded.directories.scan_source import LazyTablet
 
 duckdb = duckdb_releases.duckdb
 ROWS = [{"id": 1, "name": "=1+1"}, {"id": 2, "name": "\x1b[2J\n"}, {"id": 3, "name": None}]

@@ -9,8 +9,8 @@ import pytest
 from support.wal import wal_format as spec
 from support.wal.random_log import random_log
 
+from kudu_storage.common.protos import message_class
 from kudu_storage.errors import CorruptionError, InvalidArgument
-from kudu_storage.protos import message_class
 from kudu_storage.schema.schema import Schema
 from kudu_storage.wal.tools.dump import dump_segment, parse_print_type, truncate_fields
 

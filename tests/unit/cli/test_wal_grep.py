@@ -13,8 +13,8 @@ from support.wal import wal_format as spec
 from support.wal.random_log import RandomLog, random_log
 
 from kudu_storage.common.hybrid_time import parse_time
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import CorruptionError, InvalidArgument, NotFound
-from kudu_storage.protos import pb
 from kudu_storage.wal.tools.export import META_COLUMNS, export
 from kudu_storage.wal.tools.grep import grep
 

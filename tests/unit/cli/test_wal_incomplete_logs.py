@@ -20,7 +20,7 @@ from consensus.transport.client_wire import REQUEST_HEADER, REQUEST_PREFIX
 from kudu_storage import Log, Tablet
 from kudu_storage._native.wal import parse_batch
 from kudu_storage.cli.wal import wal
-from kudu_storage.protos import pb
+from kudu_storage.common.protos import pb
 from kudu_storage.wal.reader import open_segment
 from kudu_storage.wal.report import Problem
 from kudu_storage.wal.retention import RetentionPolicy

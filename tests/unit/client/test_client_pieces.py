@@ -23,6 +23,7 @@ from kudu_storage.client.cluster.masters import Masters
 from kudu_storage.client.cluster.request_ids import RequestIds
 from kudu_storage.client.cluster.retry_policy import Next, after_call, after_master_error, after_tablet_error
 from kudu_storage.client.cluster.wire_predicates import order_of, put_predicate
+from kudu_storage.common.protos import message_class
 from kudu_storage.errors import (
     AuthenticationRefused,
     CallTimeout,
@@ -36,7 +37,6 @@ from kudu_storage.errors import (
     RequestRefused,
     ServerTooBusy,
 )
-from kudu_storage.protos import message_class
 from kudu_storage.rpc.core.codes import RpcCode
 from kudu_storage.schema.builder import schema_builder
 from kudu_storage.schema.partition import HashDimension, Partition, PartitionSchema

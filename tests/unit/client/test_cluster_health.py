@@ -7,14 +7,17 @@ from typing import Any
 
 import pytest
 
-from kudu_storage.admin.checksums import (
+from kudu_storage.cli.online.health_json import health_json
+from kudu_storage.cli.online.health_text import HealthText, replica_statistics
+from kudu_storage.cli.table import human_count, table_text
+from kudu_storage.client.admin.checksums import (
     ChecksumSettings,
     ReplicaChecksum,
     TableChecksums,
     TabletChecksum,
     checksum_tables,
 )
-from kudu_storage.admin.health import (
+from kudu_storage.client.admin.health import (
     Flag,
     Report,
     ServerHealth,
@@ -25,13 +28,10 @@ from kudu_storage.admin.health import (
     Trouble,
     judge,
 )
-from kudu_storage.admin.placement import PlacedReplica, PlacedTablet
-from kudu_storage.cli.online.health_json import health_json
-from kudu_storage.cli.online.health_text import HealthText, replica_statistics
-from kudu_storage.cli.table import human_count, table_text
+from kudu_storage.client.admin.placement import PlacedReplica, PlacedTablet
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.addresses import Address
-from kudu_storage.protos import message_class
+from kudu_storage.common.protos import message_class
 from kudu_storage.schema.partition import Partition
 
 IDS = ["s1", "s2", "s3"]

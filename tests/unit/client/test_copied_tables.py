@@ -4,8 +4,8 @@ from __future__ import annotations
 import pytest
 
 from kudu_storage._native.rows import generated_block
-from kudu_storage.admin.placement import PlacedTablet
-from kudu_storage.admin.table_copy import partitions_of, throttled, with_gaps_filled
+from kudu_storage.client.admin.placement import PlacedTablet
+from kudu_storage.client.admin.table_copy import partitions_of, throttled, with_gaps_filled
 from kudu_storage.client.cluster.partitioning import HashLevel, KeyRange, Partitions
 from kudu_storage.client.cluster.tables import TableInfo
 from kudu_storage.errors import InvalidArgument

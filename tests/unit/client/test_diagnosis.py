@@ -7,12 +7,13 @@ from dataclasses import replace
 
 import pytest
 
-from kudu_storage.admin.advice import Command
-from kudu_storage.admin.decommission import _crowded_count
-from kudu_storage.admin.doctor.catalog import missing_tablet_count
-from kudu_storage.admin.doctor.diagnosis import diagnose
-from kudu_storage.admin.doctor.findings import Evidence
-from kudu_storage.admin.health import (
+from kudu_storage.cli.online.doctor import command_line, findings_text
+from kudu_storage.client.admin.advice import Command
+from kudu_storage.client.admin.decommission import _crowded_count
+from kudu_storage.client.admin.doctor.catalog import missing_tablet_count
+from kudu_storage.client.admin.doctor.diagnosis import diagnose
+from kudu_storage.client.admin.doctor.findings import Evidence
+from kudu_storage.client.admin.health import (
     TIME_SOURCE,
     UNUSUAL,
     Flag,
@@ -24,13 +25,12 @@ from kudu_storage.admin.health import (
     Trouble,
     judge,
 )
-from kudu_storage.admin.placement import PlacedReplica, PlacedTablet
-from kudu_storage.admin.rebalancing.replicas import Goals
-from kudu_storage.cli.online.doctor import command_line, findings_text
+from kudu_storage.client.admin.placement import PlacedReplica, PlacedTablet
+from kudu_storage.client.admin.rebalancing.replicas import Goals
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.addresses import Address
 from kudu_storage.common.opid import OpId
-from kudu_storage.protos import pb
+from kudu_storage.common.protos import pb
 from kudu_storage.schema.partition import Partition
 
 REFUSED = Trouble(statuses.NETWORK_ERROR, "connection refused")

@@ -3,10 +3,10 @@ from types import SimpleNamespace
 
 import pytest
 
-from kudu_storage.admin.health import ServerHealth, TabletHealth, TabletReport
-from kudu_storage.admin.rebalancer import _changing
-from kudu_storage.admin.rebalancing.machines import Machines
-from kudu_storage.protos import pb
+from kudu_storage.client.admin.health import ServerHealth, TabletHealth, TabletReport
+from kudu_storage.client.admin.rebalancer import _changing
+from kudu_storage.client.admin.rebalancing.machines import Machines
+from kudu_storage.common.protos import pb
 
 
 def report(listed, leader, members, down=""):

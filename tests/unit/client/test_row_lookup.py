@@ -10,7 +10,7 @@ from support.tablet.scanned_table import every_type, record
 from kudu_storage._native.rows import ColumnBlock, RowLookup, RowwiseEncoder
 from kudu_storage.client.cluster.tablet_scan import block_of, projection_of
 from kudu_storage.client.cluster.wire_predicates import put_keys
-from kudu_storage.protos import pb
+from kudu_storage.common.protos import pb
 from kudu_storage.tablet.scans.wire_blocks import RowwiseResponse
 
 SCHEMA = every_type()

@@ -10,9 +10,9 @@ from hypothesis import strategies as st
 from support.files.containers import CMETA, SUPERBLOCK, metadata_files
 from support.files.truth import GOLDEN, json_cell, truth_rows
 
+from kudu_storage.common.protos import message_class
 from kudu_storage.errors import BadFormat, Unsupported
 from kudu_storage.fs.superblock import Superblock, read_superblock, set_schema
-from kudu_storage.protos import message_class
 from kudu_storage.replay import replay
 from kudu_storage.schema import types
 from kudu_storage.schema.partition import HashDimension, Partition, PartitionSchema, murmur2_64

@@ -12,8 +12,8 @@ from typing import Any
 import pytest
 from support.files.containers import CMETA, SUPERBLOCK, metadata_files
 
+from kudu_storage.common.protos import enum_name, file_descriptor_set, message_class, pb, pool
 from kudu_storage.fs.files.pb_container import read_container
-from kudu_storage.protos import enum_name, file_descriptor_set, message_class, pb, pool
 
 # A field as the format and the texts depend on it.
 Field = tuple[str, int, int, int, str, str, str]
@@ -119,7 +119,7 @@ def test_unknown_type_is_a_key_error() -> None:
 
 
 def test_the_pool_is_private_and_importing_loads_nothing() -> None:
-    code = ("import sys, kudu_storage.protos as p; assert not [m for m in sys.modules if m.startswith('google')]\n"
+    code = ("import sys, kudu_storage.common.protos as p; assert not [m for m in sys.modules if m.startswith('google')]\n"
             "p.message_class('kudu.log.LogEntryPB')\n"
             "from google.protobuf import descriptor_pool\n"
             "try: descriptor_pool.Default().FindMessageTypeByName('kudu.log.LogEntryPB')\n"

@@ -9,7 +9,7 @@ from support.replicas.replica_process import free_addresses
 from support.waiting import WAIT_S, in_loop
 
 from consensus import RaftReplica, StateMachine
-from kudu_storage.background.tasks import shielded, start_task
+from kudu_storage.common.background.tasks import shielded, start_task
 
 
 @in_loop

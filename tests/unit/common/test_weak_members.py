@@ -2,7 +2,7 @@
 import inspect
 import weakref
 
-from kudu_storage.process.weak_members import WeakMembers
+from kudu_storage.common.process.weak_members import WeakMembers
 
 
 class Member:

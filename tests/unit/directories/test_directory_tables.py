@@ -17,13 +17,13 @@ from kudu_storage import Tablet
 from kudu_storage._native.rows import checksum
 from kudu_storage.common.opid import OpId
 from kudu_storage.directories import Directories
-from kudu_storage.directories.replicas import LogEnd, committed_index
+from kudu_storage.embedded.directories.replicas import LogEnd, committed_index
 from kudu_storage.errors import InvalidArgument, NotFound, TabletClosed
 from kudu_storage.fs.consensus_metadata import read_consensus_metadata, write_consensus_metadata
 from kudu_storage.fs.files.layout import superblocks_in
 from kudu_storage.fs.superblock import read_superblock, write_superblock
-from kudu_storage.query.source import ReadPoint
 from kudu_storage.table.predicates import Column
+from kudu_storage.table.sql.source import ReadPoint
 from kudu_storage.wal.reader import list_segments
 
 duckdb = duckdb_releases.duckdb

@@ -16,7 +16,7 @@ from support.waiting import WAIT_S, wait_until
 
 from kudu_storage import AsyncTablet, Log, Tablet, schema_of
 from kudu_storage._native.testing import RecordingDisk
-from kudu_storage.background import blocking
+from kudu_storage.common.background import blocking
 from kudu_storage.errors import (
     DirectoryLocked,
     InvalidArgument,

@@ -9,9 +9,9 @@ from support.models.mirror import Mirror
 from kudu_servers.local.tables import schema_of
 from kudu_storage import Tablet
 from kudu_storage.changes import Upserted
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import CheckpointExpired, HistoryDiverged, InvalidArgument
 from kudu_storage.fs.superblock import read_superblock, write_superblock
-from kudu_storage.protos import pb
 from kudu_storage.tablet.stores.lineage import TERM_STARTS_MAX, TermStart
 from kudu_storage.tablet.stores.superblock_extras import store_history, stored_history_mark, stored_term_starts
 

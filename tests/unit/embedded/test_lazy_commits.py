@@ -14,9 +14,9 @@ from support.waiting import wait_until
 import kudu_storage
 from kudu_storage import Tablet, archive, schema_of
 from kudu_storage._native.testing import RecordingDisk
-from kudu_storage.background import threads
 from kudu_storage.changes import Upserted
 from kudu_storage.cli.main import root
+from kudu_storage.common.background import threads
 from kudu_storage.embedded.backends import log_sink
 from kudu_storage.errors import NoSpace, RowErrors
 from kudu_storage.replay import replay

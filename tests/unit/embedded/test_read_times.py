@@ -12,8 +12,8 @@ import kudu_storage.client as kudu
 from kudu_storage import Tablet
 from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.errors import InvalidArgument
-from kudu_storage.local_replica.lifecycle.read_times import AHEAD, FILE, ReadTimes
 from kudu_storage.replay import replay
+from kudu_storage.tablet.replica.lifecycle.read_times import AHEAD, FILE, ReadTimes
 
 
 def schema() -> kudu.Schema:

@@ -23,9 +23,9 @@ from kudu_storage import Tablet
 from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.embedded.backends import recovery
 from kudu_storage.errors import MemoryBackpressure, TabletClosed, Unsupported
-from kudu_storage.local_replica.lifecycle.maintained import SchedulerBudget
 from kudu_storage.tablet.maintenance.op_scores import MaintenancePolicy
 from kudu_storage.tablet.maintenance.policies import Action, Policy
+from kudu_storage.tablet.replica.lifecycle.maintained import SchedulerBudget
 from kudu_storage.tablet.scheduler import Scheduler, process_scheduler
 
 MIB = 1 << 20

@@ -20,11 +20,11 @@ from kudu_servers.local.tables import schema_of
 from kudu_storage import Tablet
 from kudu_storage._native.tablet import RowSetReader
 from kudu_storage.changes import Checkpoint, RangeDropped, Upserted
-from kudu_storage.changes.rounds import Layout, Rounds
 from kudu_storage.errors import CheckpointExpired, InvalidCheckpoint, TabletClosed, WrongType
 from kudu_storage.schema.partition import PartitionSchema
 from kudu_storage.schema.raw_cells import cell_of
 from kudu_storage.schema.schema import Schema
+from kudu_storage.table.changes.rounds import Layout, Rounds
 from kudu_storage.tablet.stores import disk_rowset
 
 pyarrow = pytest.importorskip("pyarrow")

@@ -12,8 +12,8 @@ from support.models.tablet_model import Model, check_rows, model_schema
 
 import kudu_storage.client as kudu
 from kudu_storage import Tablet
+from kudu_storage.common.protos import message_class
 from kudu_storage.errors import DiskError, InvalidArgument, NoSpace, RowErrors, TabletClosed
-from kudu_storage.protos import message_class
 from kudu_storage.schema.schema import Schema
 from kudu_storage.tablet.maintenance import operations
 from kudu_storage.tablet.maintenance.facts import MemoryFacts
@@ -509,6 +509,6 @@ def test_an_io_error_in_the_metadata_is_no_corruption(tmp_path: Path, monkeypatc
         raise DiskError("cannot read the file: Input/output error", path=str(path))
 
     Tablet.create(tmp_path / "t", numbers()).close()
-    monkeypatch.setattr("kudu_storage.replay.metadata.read_superblock", fail)
+    monkeypatch.setattr("kudu_storage.tablet.bootstrap.metadata.read_superblock", fail)
     with pytest.raises(DiskError):
         Tablet.open(tmp_path / "t", read_only=read_only)

@@ -30,7 +30,7 @@ from kudu_storage.errors import (
     ViewOutdated,
     WrongType,
 )
-from kudu_storage.replay import read_replica
+from kudu_storage.tablet.bootstrap import read_replica
 
 OPTIONS: dict[str, Any] = {"durability": "os", "maintenance": "manual", "segment_size": "64KiB"}
 

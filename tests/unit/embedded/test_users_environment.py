@@ -16,7 +16,7 @@ from kudu_storage import Log, Tablet, schema_of
 from kudu_storage.directories import Directories
 from kudu_storage.errors import KuduStorageError
 from kudu_storage.fs.roots import server_roots
-from kudu_storage.row_files.parquet_directory import open_parquet
+from kudu_storage.table.row_files.parquet_directory import open_parquet
 
 
 def create_tablet(path, **options):
@@ -127,7 +127,7 @@ def test_a_parquet_file_can_have_a_latin_1_path(tmp_path):
 def test_a_process_name_can_end_within_a_character(tmp_path):
     run(r"""
         import os, pathlib
-        from kudu_storage.process.process_state import is_stopped
+        from kudu_storage.common.process.process_state import is_stopped
         pathlib.Path("/proc/self/comm").write_bytes("\u0436".encode() * 8)
         assert not is_stopped(os.getpid())
         """, tmp_path)
@@ -187,7 +187,7 @@ def test_a_future_of_a_greenlet_wakes_the_loop(tmp_path):
         from gevent import monkey, spawn
         monkey.patch_all()
         import asyncio, concurrent.futures
-        from kudu_storage.background.blocking import wrap_future
+        from kudu_storage.common.background.blocking import wrap_future
         async def main():
             future = concurrent.futures.Future()
             spawn(future.set_result, 1)

@@ -7,6 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from kudu_storage.common.protos import message_class
 from kudu_storage.errors import BadFormat
 from kudu_storage.fs.blocks.records import (
     TYPE,
@@ -21,7 +22,6 @@ from kudu_storage.fs.blocks.records import (
     torn_tail,
 )
 from kudu_storage.fs.files.pb_container import container_bytes, parse_container
-from kudu_storage.protos import message_class
 
 
 def bodies(*framed: bytes) -> list[bytes]:

@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 from support.files.block_store import TINY, content, data_roots
 
+from kudu_storage.common.protos import message_class
 from kudu_storage.errors import (
     BadFormat,
     CorruptionError,
@@ -24,7 +25,6 @@ from kudu_storage.fs.blocks.directories import INSTANCE_FILE
 from kudu_storage.fs.blocks.log_manager import LogBlockManager
 from kudu_storage.fs.blocks.records import TYPE, Extent, create_record, delete_record
 from kudu_storage.fs.files.pb_container import container_bytes, read_container, record_bytes, write_single
-from kudu_storage.protos import message_class
 
 
 @pytest.fixture(params=["log", "file"])

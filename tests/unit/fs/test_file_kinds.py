@@ -87,7 +87,7 @@ def test_servers_have_only_declared_files(tmp_path):
 
 
 def test_no_module_names_a_file_of_ours_that_the_table_lacks():
-    elsewhere = ("kudu_storage/backup/", "kudu_storage/fs/files/scratch.py")     # tables' backups, and TMPDIR
+    elsewhere = ("kudu_storage/client/backup/", "kudu_storage/fs/files/scratch.py")     # tables' backups, and TMPDIR
     names = {(name_of(path), name) for path in SOURCES if not name_of(path).startswith(elsewhere)
              for name in re.findall(r'["/](\.?kudu-storage\.[a-z][a-z.-]*[a-z])"', path.read_text())}
     assert not [(path, name) for path, name in names if not any(name in kind.name for kind in KINDS)]

@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 
+from kudu_storage.common.protos import message_class
 from kudu_storage.errors import InvalidArgument, NotFound, Unsupported
 from kudu_storage.fs.files.layout import (
     find_tablet,
@@ -16,7 +17,6 @@ from kudu_storage.fs.files.layout import (
 from kudu_storage.fs.files.pb_container import write_single
 from kudu_storage.fs.instance import Instance, write_instance
 from kudu_storage.fs.roots import server_roots, single_root
-from kudu_storage.protos import message_class
 
 A, B, C = "a" * 32, "b" * 32, "0123456789abcdef" * 2
 

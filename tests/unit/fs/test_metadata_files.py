@@ -8,13 +8,13 @@ from typing import Any
 import pytest
 from support.files.containers import CMETA, SUPERBLOCK, metadata_files, one_file
 
+from kudu_storage.common.protos import message_class
 from kudu_storage.errors import BadFormat, CorruptionError, InvalidArgument, NotFound, Unsupported
 from kudu_storage.fs import consensus_metadata, superblock
 from kudu_storage.fs.consensus_metadata import OPID_INDEX_NONE, read_consensus_metadata, write_consensus_metadata
 from kudu_storage.fs.files.pb_container import read_single, write_single
 from kudu_storage.fs.instance import Instance, read_instance, write_instance
 from kudu_storage.fs.superblock import NOTHING_DURABLE, read_superblock, write_superblock
-from kudu_storage.protos import message_class
 
 UUID = "0123456789abcdef0123456789abcdef"
 

@@ -14,6 +14,7 @@ from support.files.containers import CMETA, SUPERBLOCK, container, crc32c, old_c
 from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.cli.pbc import pbc
 from kudu_storage.common.limits import PB_RECORD_BYTES_MAX
+from kudu_storage.common.protos import file_descriptor_set, message_class
 from kudu_storage.errors import (
     BadChecksum,
     BadFormat,
@@ -34,7 +35,6 @@ from kudu_storage.fs.files.pb_container import (
     write_single,
 )
 from kudu_storage.fs.files.pb_dump import dump_container
-from kudu_storage.protos import file_descriptor_set, message_class
 
 BLOCK = "kudu.BlockRecordPB"
 

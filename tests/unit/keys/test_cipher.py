@@ -13,8 +13,8 @@ from support.files.encryption import KEY, OTHER_KEY, key_file
 
 from kudu_storage._native.base import ServerKey, unwrap_key, wrap_key
 from kudu_storage.errors import BadFormat, InvalidArgument, MissingKey
+from kudu_storage.fs.files.key_text import parse_key, run_key_command
 from kudu_storage.keys import read_key_file
-from kudu_storage.keys.key_text import parse_key, run_key_command
 
 
 @pytest.mark.parametrize("server_bytes", [16, 24, 32])

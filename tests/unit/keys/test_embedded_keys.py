@@ -37,7 +37,7 @@ from kudu_storage.fs.files.encryption import stored_form
 from kudu_storage.fs.files.key_providers import ClusterKey
 from kudu_storage.fs.roots import server_roots
 from kudu_storage.keys import readable_with
-from kudu_storage.keys.rotation import rotate_key
+from kudu_storage.tablet.replica.key_rotation import rotate_key
 
 
 def filled_log(path: Path, **options: object) -> Log:

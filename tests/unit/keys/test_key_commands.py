@@ -22,9 +22,9 @@ from support.files.encryption import (
 from support.servers.secured import SERVICE, running_realm
 
 from kudu_servers.local import LocalCluster
+from kudu_servers.security.kms import KmsProvider
 from kudu_storage import Log, Tablet
 from kudu_storage.errors import MissingKey, ServerFailed
-from kudu_storage.keys.kms import KmsProvider
 from kudu_storage.rpc.negotiation import Keytab
 
 pytestmark = pytest.mark.slow

@@ -17,7 +17,7 @@ from kudu_storage.fs.files import kinds
 from kudu_storage.fs.files.key_providers import ClusterKey
 from kudu_storage.fs.roots import server_roots
 from kudu_storage.keys import read_key_file
-from kudu_storage.keys.rotation import rotate_key
+from kudu_storage.tablet.replica.key_rotation import rotate_key
 
 ROOT = Path("root")
 ROTATE = ("fs", "rotate_key", "root", "--encryption_key_file=old", "--new_encryption_key_file=new")

@@ -11,9 +11,9 @@ from support.commands import refusal
 from consensus import Tls
 from kudu_servers.master.state.tservers import _mapped
 from kudu_servers.security.secrets import password_from
+from kudu_storage.common.process.child_output import CommandFailed, output_of
 from kudu_storage.errors import InvalidArgument
-from kudu_storage.keys.key_text import run_key_command
-from kudu_storage.process.child_output import CommandFailed, output_of
+from kudu_storage.fs.files.key_text import run_key_command
 from kudu_storage.rpc.services import CallRefused
 
 pytestmark = pytest.mark.real_kernel

@@ -4,7 +4,7 @@ import pytest
 from kudu_storage import Log, Tablet, schema_of
 from kudu_storage.fs.files.key_providers import ClusterKey
 from kudu_storage.fs.roots import server_roots
-from kudu_storage.keys.rotation import rotate_key
+from kudu_storage.tablet.replica.key_rotation import rotate_key
 
 OLD, NEW = bytes(range(32)), bytes(range(1, 33))
 SCHEMA = schema_of({"id": "int64 key"})

@@ -9,7 +9,7 @@ from kudu_servers.master.rules.entries import TableEntry, TabletState, ended
 from kudu_servers.master.rules.forgetting import with_forgotten_before
 from kudu_servers.master.rules.rebuilding import PLACEHOLDER, found_tablet
 from kudu_servers.master.state.sys_catalog import Entry
-from kudu_storage.protos import pb
+from kudu_storage.common.protos import pb
 
 
 class Unscannable(dict):

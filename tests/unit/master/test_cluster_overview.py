@@ -24,8 +24,8 @@ from kudu_servers.master.views import overview  # noqa: F401  # It copies a cons
 from kudu_servers.tserver.server import TabletServer
 from kudu_storage._native.base import Durations
 from kudu_storage.client import aio
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import CorruptionError
-from kudu_storage.protos import pb
 
 ANY_PORT = "--rpc_bind_addresses=127.0.0.1:0"
 STEADY = "--leader_failure_max_missed_heartbeat_periods=40"

@@ -17,9 +17,9 @@ from kudu_servers.base.heartbeat_extras import announced_of, cursor_of, put_curs
 from kudu_servers.master.group import host_port
 from kudu_servers.master.state import tservers
 from kudu_servers.tserver.server import TabletServer
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import InvalidArgument, RemoteError
 from kudu_storage.fs.files import kinds
-from kudu_storage.protos import pb
 from kudu_storage.rpc import Proxy
 
 pytestmark = pytest.mark.simulated

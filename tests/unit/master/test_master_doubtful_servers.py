@@ -4,7 +4,7 @@ from types import SimpleNamespace
 import pytest
 
 from kudu_servers.master.state import tservers
-from kudu_storage.protos import pb
+from kudu_storage.common.protos import pb
 
 
 @pytest.mark.parametrize(("gaps_s", "silent_s", "is_doubtful"), [

@@ -25,8 +25,8 @@ from kudu_servers.master.rules.replication import (
 )
 from kudu_servers.master.rules.reports import Known
 from kudu_servers.master.rules.schemas import Limits
-from kudu_storage.admin.rebalancing.machines import Machines
-from kudu_storage.protos import message_class
+from kudu_storage.client.admin.rebalancing.machines import Machines
+from kudu_storage.common.protos import message_class
 from kudu_storage.schema.partition import PartitionSchema
 from kudu_storage.schema.schema import Schema
 

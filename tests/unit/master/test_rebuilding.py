@@ -10,12 +10,12 @@ from kudu_servers.master.rules.partitions import rules_message
 from kudu_servers.master.rules.rebuilding import Reported, rebuild
 from kudu_servers.master.state.sys_catalog import Entry, parse_entries
 from kudu_storage._native.testing import RecordingDisk
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import ReplicaPresent
 from kudu_storage.fs.roots import server_roots
-from kudu_storage.protos import pb
-from kudu_storage.replay.log_replay import replay_files
 from kudu_storage.schema.partition import HashDimension, PartitionSchema, RangeHashSchema
 from kudu_storage.schema.schema import Schema
+from kudu_storage.tablet.bootstrap.log_replay import replay_files
 
 
 def replica(tablet, server="a", *, name="t", table_id="T", version=0, start=b"", end=b"", columns=("id",), voters=3,

@@ -20,8 +20,8 @@ from kudu_storage._native.stores import (
     encode_change,
     encode_mvarint,
 )
+from kudu_storage.common.protos import message_class
 from kudu_storage.errors import BadFormat, InvalidArgument
-from kudu_storage.protos import message_class
 
 U64 = st.integers(0, 2**64 - 1) | st.integers(0, 70_000)
 CELLS = st.dictionaries(st.integers(0, 2**31 - 1), st.none() | st.binary(max_size=300), max_size=5)

@@ -23,7 +23,7 @@ from kudu_storage.common import hybrid_time
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import DirectoryLocked, InvalidArgument, NotFound, OutdatedSuperblock, Unsupported
 from kudu_storage.fs.superblock import read_superblock
-from kudu_storage.local_replica.lifecycle.read_times import ReadTimes
+from kudu_storage.tablet.replica.lifecycle.read_times import ReadTimes
 from kudu_storage.tablet.stores.metadata import SchemaChange
 from kudu_storage.tablet.writes.log_messages import alter_schema
 

@@ -121,7 +121,7 @@ def test_threads_and_atexit_functions_use_the_node_after_the_main_thread_has_end
 
 def test_the_end_of_the_program_stops_the_servers_before_it_closes_their_logs(tmp_path):
     assert output_of(tmp_path, """
-        from kudu_storage.process.process_end import Finalizer
+        from kudu_storage.common.process.process_end import Finalizer
         node = Node.open("node")
         node.table("t", create=SCHEMA)
         node.ready()

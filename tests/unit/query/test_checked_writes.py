@@ -8,7 +8,7 @@ import pytest
 from kudu_servers.local.tables import schema_of
 from kudu_storage import Tablet
 from kudu_storage.errors import InvalidArgument, RowErrors, RowExists, Unsupported
-from kudu_storage.query import row_writer, write_checks
+from kudu_storage.table.sql import row_writer, write_checks
 
 duckdb = pytest.importorskip("duckdb")
 pytestmark = pytest.mark.frames

@@ -11,12 +11,12 @@ from kudu_storage import Tablet
 from kudu_storage.embedded.scan_source import TabletCatalog
 from kudu_storage.embedded.sql_ddl import run_ddl
 from kudu_storage.errors import InvalidArgument, NotFound, ReadOnly, Unsupported
-from kudu_storage.query.connection import connect
-from kudu_storage.query.ddl import parser
-from kudu_storage.query.ddl import statements as ddl
-from kudu_storage.query.ddl.constants import literal_of, read_constant, value_of
-from kudu_storage.query.sql_text import script_of
 from kudu_storage.schema.raw_cells import cell_of
+from kudu_storage.table.sql.connection import connect
+from kudu_storage.table.sql.ddl import parser
+from kudu_storage.table.sql.ddl import statements as ddl
+from kudu_storage.table.sql.ddl.constants import literal_of, read_constant, value_of
+from kudu_storage.table.sql.sql_text import script_of
 
 
 def parse_ddl(text, *is_duckdbs):

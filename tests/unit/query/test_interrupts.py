@@ -6,7 +6,7 @@ import signal
 import threading
 from types import SimpleNamespace
 
-from kudu_storage.query.interrupts import interruptible
+from kudu_storage.table.sql.interrupts import interruptible
 
 
 def wakeup_fd():

@@ -18,8 +18,8 @@ from kudu_servers.local.tables import schema_of
 from kudu_storage import Tablet
 from kudu_storage.directories import Directories
 from kudu_storage.embedded.scan_source import TabletCatalog
-from kudu_storage.query import duckdb_scan, planner
-from kudu_storage.query.connection import connect
+from kudu_storage.table.sql import duckdb_scan, planner
+from kudu_storage.table.sql.connection import connect
 from kudu_storage.tablet.scans import ranked_scan
 
 duckdb = duckdb_releases.duckdb

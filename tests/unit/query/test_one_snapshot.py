@@ -11,8 +11,8 @@ from kudu_storage import Tablet
 from kudu_storage.client import schema_builder_from
 from kudu_storage.directories import Directories
 from kudu_storage.embedded.scan_source import TabletSource
-from kudu_storage.query.connection import connect
-from kudu_storage.query.source import ReadPoint
+from kudu_storage.table.sql.connection import connect
+from kudu_storage.table.sql.source import ReadPoint
 
 duckdb = duckdb_releases.duckdb
 pytestmark = pytest.mark.frames

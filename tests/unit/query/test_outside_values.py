@@ -10,7 +10,7 @@ from support.time_zones import local_zone
 from kudu_storage import Tablet, schema_of
 from kudu_storage.embedded.scan_source import TabletCatalog
 from kudu_storage.errors import InvalidArgument
-from kudu_storage.query.connection import Database, SqlConnection
+from kudu_storage.table.sql.connection import Database, SqlConnection
 
 pytest.importorskip("duckdb")
 pytestmark = [pytest.mark.frames, pytest.mark.real_kernel]

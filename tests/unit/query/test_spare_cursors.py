@@ -14,7 +14,7 @@ import pytest
 import kudu_storage.client as kudu
 from kudu_servers.local.tables import schema_of
 from kudu_storage import Tablet
-from kudu_storage.query.connection import SqlConnection
+from kudu_storage.table.sql.connection import SqlConnection
 
 duckdb = pytest.importorskip("duckdb")
 pytestmark = pytest.mark.frames

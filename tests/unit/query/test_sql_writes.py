@@ -14,9 +14,9 @@ from kudu_storage import Tablet
 from kudu_storage.client import schema_builder
 from kudu_storage.embedded.scan_source import TabletCatalog
 from kudu_storage.errors import InvalidArgument, ReadOnly, RowErrors, RowExists, Unsupported, WrongType
-from kudu_storage.query.connection import Database, SqlConnection
-from kudu_storage.query.dml.parser import parse_dml
-from kudu_storage.query.sql_text import Kind, script_of
+from kudu_storage.table.sql.connection import Database, SqlConnection
+from kudu_storage.table.sql.dml.parser import parse_dml
+from kudu_storage.table.sql.sql_text import Kind, script_of
 
 duckdb = pytest.importorskip("duckdb")
 pytestmark = pytest.mark.frames

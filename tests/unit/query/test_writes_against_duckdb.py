@@ -11,7 +11,7 @@ from kudu_servers.local.tables import schema_of
 from kudu_storage import Tablet
 from kudu_storage.embedded.scan_source import TabletCatalog
 from kudu_storage.errors import Unsupported
-from kudu_storage.query.connection import Database, SqlConnection
+from kudu_storage.table.sql.connection import Database, SqlConnection
 
 duckdb = pytest.importorskip("duckdb")
 pytestmark = [pytest.mark.frames, pytest.mark.real_kernel]

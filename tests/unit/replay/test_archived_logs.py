@@ -30,7 +30,7 @@ from kudu_storage.errors import (
 from kudu_storage.fs.files.key_providers import ClusterKey
 from kudu_storage.fs.roots import server_roots
 from kudu_storage.fs.superblock import read_superblock
-from kudu_storage.keys.rotation import rotate_key
+from kudu_storage.tablet.replica.key_rotation import rotate_key
 
 
 @pytest.fixture(autouse=True)

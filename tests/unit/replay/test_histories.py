@@ -19,9 +19,9 @@ from kudu_storage.archive import backup as store_backup
 from kudu_storage.archive import restore
 from kudu_storage.cli.replay import replay as command
 from kudu_storage.common.hybrid_time import from_micros
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import Contradiction, CorruptionError, InvalidArgument, MissingOperations, NotFound
 from kudu_storage.fs.files.layout import segment_name
-from kudu_storage.protos import pb
 from kudu_storage.replay import new_log
 from kudu_storage.wal.archive.history.continuation import Archive
 from kudu_storage.wal.backup.manifest import MANIFEST, recorded_end

@@ -14,14 +14,15 @@ from kudu_storage import Tablet, backup_directory, rebuild, schema_of
 from kudu_storage._native.base import Disk
 from kudu_storage.cli.replay import replay as command
 from kudu_storage.cli.scrub import scrub
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import Contradiction, CorruptionError, OutdatedSuperblock, ViewOutdated
 from kudu_storage.fs.blocks import open_block_manager
 from kudu_storage.fs.files.layout import find_tablets
 from kudu_storage.fs.files.pb_container import read_single, write_single
-from kudu_storage.protos import pb
-from kudu_storage.replay import log_replay, replay, replay_files
-from kudu_storage.replay.log.generation import Generation, generation_file
+from kudu_storage.replay import replay, replay_files
 from kudu_storage.replay.rebuild import digest_of, rebuild_checked
+from kudu_storage.tablet.bootstrap import log_replay
+from kudu_storage.tablet.bootstrap.log.generation import Generation, generation_file
 from kudu_storage.wal.retention import RetentionPolicy
 
 KEEP = RetentionPolicy(segments_min=1000, segments_max=1000)

@@ -12,12 +12,12 @@ from kudu_storage._native.rows import RowLayout
 from kudu_storage._native.stores import MemRowSet
 from kudu_storage._native.tablet import DONE, Replayer
 from kudu_storage._native.wal import BatchChunk, NamedStores, SegmentScanner
+from kudu_storage.common.protos import message_class
 from kudu_storage.errors import DiskError, InvalidArgument
-from kudu_storage.protos import message_class
 from kudu_storage.replay import replay
-from kudu_storage.replay.replayed_tablet import merged_scan
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.schema import Schema
+from kudu_storage.tablet.bootstrap.replayed_tablet import merged_scan
 from kudu_storage.wal.reader import Segment, open_segment
 from kudu_storage.wal.tools.verify import verify
 

@@ -8,10 +8,10 @@ from typing import Any
 import pytest
 from support.files import stopped
 
+from kudu_storage.common.protos import message_class
 from kudu_storage.fs.files.pb_container import read_single
 from kudu_storage.fs.superblock import TYPE, write_superblock
-from kudu_storage.protos import message_class
-from kudu_storage.replay.log_replay import Replay, replay
+from kudu_storage.tablet.bootstrap.log_replay import Replay, replay
 from kudu_storage.wal.reader import list_segments, open_segment
 from kudu_storage.wal.tools.entries import COMMIT
 

@@ -12,7 +12,7 @@ from support.models.recovery_model import Life, rows_in
 
 from kudu_storage import Tablet, archive, rebuild, schema_of
 from kudu_storage.common.limits import MIB
-from kudu_storage.replay import spill
+from kudu_storage.tablet.bootstrap import spill
 from kudu_storage.tablet.scheduler import process_scheduler
 from kudu_storage.wal.retention import RetentionPolicy
 

@@ -17,14 +17,14 @@ from kudu_storage.errors import Unsupported
 from kudu_storage.fs.files.layout import find_tablet, find_tablets
 from kudu_storage.fs.roots import server_roots
 from kudu_storage.fs.superblock import read_superblock
-from kudu_storage.local_replica.replicated.store import ReplicaStore
-from kudu_storage.query.source import ReadPoint
 from kudu_storage.replay import replay
 from kudu_storage.replay.new_tablet import rebuild_as_new_tablet
 from kudu_storage.replay.rebuild import rebuild
 from kudu_storage.schema.builder import with_column_ids
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.schema import Schema
+from kudu_storage.table.sql.source import ReadPoint
+from kudu_storage.tablet.replica.replicated.store import ReplicaStore
 from kudu_storage.tablet.stores.limits import RowLimits
 
 SCHEMA = with_column_ids(client_of(KEY_AND_TEXT))

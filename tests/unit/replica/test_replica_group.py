@@ -43,7 +43,7 @@ def run(main: Any) -> Any:
 
 def entries(directory: Path) -> tuple[list[tuple[int, int]], list[tuple[int, int]]]:
     """(term, index) of all REPLICATEs and all COMMITs of the one log below `directory`, in file order."""
-    from kudu_storage.protos import message_class
+    from kudu_storage.common.protos import message_class
 
     replicates, commits = [], []
     make: Any = message_class("kudu.log.LogEntryBatchPB")

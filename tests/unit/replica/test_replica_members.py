@@ -20,9 +20,9 @@ from consensus.replica.membership import Membership
 from consensus.replica.trail import TrailFile
 from consensus.transport.names import uuid_of_name
 from kudu_storage._native.base import Disk
+from kudu_storage.common.protos import message_class
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.fs.files import kinds
-from kudu_storage.protos import message_class
 
 pytestmark = pytest.mark.simulated
 

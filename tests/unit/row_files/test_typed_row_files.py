@@ -10,8 +10,8 @@ import kudu_storage.client as kudu
 from kudu_storage import Tablet
 from kudu_storage.errors import InvalidArgument, RowFileError
 from kudu_storage.row_files import ReadOptions, open_rows
-from kudu_storage.row_files.trial import try_rows
 from kudu_storage.schema.schema import Schema
+from kudu_storage.table.row_files.trial import try_rows
 
 pa = pytest.importorskip("pyarrow")
 pytest.importorskip("pyarrow.parquet")

@@ -18,8 +18,8 @@ from support.virtual_time import run
 
 import kudu_storage
 from kudu_storage._native.base import follow_up, with_follow_ups
+from kudu_storage.common.protos import message_class
 from kudu_storage.errors import CallTimeout, ConnectionLost, InvalidArgument
-from kudu_storage.protos import message_class
 from kudu_storage.rpc import (
     LATER,
     ClientConnection,

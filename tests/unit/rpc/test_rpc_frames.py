@@ -10,9 +10,9 @@ from hypothesis import strategies as st
 from support.effort import tries
 
 from kudu_storage.common.limits import RPC_SIDECARS_MAX
+from kudu_storage.common.protos import message_class
 from kudu_storage.common.varint import encode_varint
 from kudu_storage.errors import BadFrame, InvalidArgument
-from kudu_storage.protos import message_class
 from kudu_storage.rpc.core._native import encode_responses
 from kudu_storage.rpc.core.framing import (
     COPY_BYTES_MAX,

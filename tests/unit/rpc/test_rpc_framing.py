@@ -6,8 +6,8 @@ import struct
 import pytest
 
 from kudu_storage.common.limits import MIB, RPC_RECEIVE_STEP_BYTES, RPC_SIDECARS_MAX
+from kudu_storage.common.protos import message_class
 from kudu_storage.errors import BadFrame, FrameTooLarge, InvalidArgument
-from kudu_storage.protos import message_class
 from kudu_storage.rpc.core.framing import (
     COPY_BYTES_MAX,
     Frame,

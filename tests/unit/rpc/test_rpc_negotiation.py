@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from kudu_storage.common.protos import message_class
 from kudu_storage.errors import (
     AuthenticationRefused,
     BadFrame,
@@ -14,7 +15,6 @@ from kudu_storage.errors import (
     NegotiationFailed,
     TlsRequired,
 )
-from kudu_storage.protos import message_class
 from kudu_storage.rpc.core.codes import RpcCode
 from kudu_storage.rpc.core.framing import (
     NEGOTIATE_CALL_ID,

@@ -24,6 +24,7 @@ from support.rpc.secure_peer import (
 from support.virtual_time import run
 
 from kudu_storage.common.limits import MIB
+from kudu_storage.common.protos import message_class
 from kudu_storage.errors import (
     AuthenticationRefused,
     BadFrame,
@@ -37,7 +38,6 @@ from kudu_storage.errors import (
     TlsRequired,
     TokenRefused,
 )
-from kudu_storage.protos import message_class
 from kudu_storage.rpc import Channel, ConnectionOptions, Credentials, EncryptionPolicy, RpcCode, connect
 from kudu_storage.rpc.tls_link import TlsLink
 

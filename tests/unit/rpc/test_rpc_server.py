@@ -10,6 +10,7 @@ from support.rpc.rpc_pair import ECHO, SERVICE, RawPeer, pair, raw_client, servi
 from support.virtual_time import run
 
 from kudu_storage.common.limits import KIB, MIB
+from kudu_storage.common.protos import message_class
 from kudu_storage.errors import (
     BadFrame,
     CallTimeout,
@@ -24,7 +25,6 @@ from kudu_storage.errors import (
     ServerTooBusy,
     ServerUnavailable,
 )
-from kudu_storage.protos import message_class
 from kudu_storage.rpc import (
     LATER,
     CallOptions,

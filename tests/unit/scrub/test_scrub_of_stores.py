@@ -20,7 +20,7 @@ from support.waiting import WAIT_S, wait_until
 from kudu_storage import Log, Tablet, schema_of
 from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.errors import InvalidArgument, NoSpace
-from kudu_storage.scrub.tablets import tablet_listing
+from kudu_storage.tablet.scrub.tablets import tablet_listing
 from kudu_storage.wal.scrub.items import problem_of
 from kudu_storage.wal.scrub.reader import DiskReader
 from kudu_storage.wal.scrub.segments import segment_items
@@ -233,7 +233,8 @@ def test_a_later_opener_of_a_shared_tablet_starts_its_scrub(tmp_path):
 
 FORKING = """
 import os, sys, time
-from kudu_storage import Log, Tablet, protos
+from kudu_storage import Log, Tablet
+from kudu_storage.common import protos
 Tablet.open("tablet").close()
 assert not [name for name in sys.modules if "scrub" in name]
 log, tablet = Log.open("log", shared=True, scrub=True, scrub_rate="64KiB"), Tablet.open("tablet", scrub=True)

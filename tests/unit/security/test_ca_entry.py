@@ -10,8 +10,8 @@ from support.servers.secured import DAY, authority, opened, showing, signing_key
 
 from consensus.transport.extras import put_bytes
 from kudu_servers.security.ca_entry import CROSS_CERTIFICATES_MAX, CaEntry
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import RpcError, ServerNotTrusted
-from kudu_storage.protos import pb
 from kudu_storage.rpc import ConnectionOptions
 
 

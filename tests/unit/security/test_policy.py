@@ -12,13 +12,13 @@ from pathlib import Path
 import pytest
 
 from kudu_servers.master.rules.privileges import needs_of
-from kudu_storage.admin.internal_tables import temporary_name
-from kudu_storage.admin.privileges.explanation import explain
-from kudu_storage.admin.privileges.patterns import Patterns
-from kudu_storage.admin.privileges.policy import Action, Privileges, Resource
-from kudu_storage.admin.privileges.policy_file import FILE_BYTES_MAX, parse_policy
+from kudu_storage.client.admin.internal_tables import temporary_name
+from kudu_storage.client.admin.privileges.explanation import explain
+from kudu_storage.client.admin.privileges.patterns import Patterns
+from kudu_storage.client.admin.privileges.policy import Action, Privileges, Resource
+from kudu_storage.client.admin.privileges.policy_file import FILE_BYTES_MAX, parse_policy
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import InvalidArgument
-from kudu_storage.protos import pb
 
 MANUAL = (Path(__file__).parents[3] / "docs/privileges.md").read_text()
 SAMPLE = re.search(r"```toml\n(.*?)```", MANUAL, re.DOTALL)[1]

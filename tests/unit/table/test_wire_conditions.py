@@ -5,7 +5,7 @@ import pytest
 
 from kudu_storage._native.base import bytes_field, field_prefix
 from kudu_storage._native.tablet import FailedRow
-from kudu_storage.protos import pb
+from kudu_storage.common.protos import pb
 from kudu_storage.table.conditions import INCREMENT, Condition
 from kudu_storage.table.wire_conditions import conditions_field, verdicts_field
 

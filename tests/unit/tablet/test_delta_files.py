@@ -10,8 +10,8 @@ from support.files import cfiles
 
 from kudu_storage._native.rows import Snapshot
 from kudu_storage._native.stores import DeltaCells, DeltaRun, encode_change
+from kudu_storage.common.protos import message_class
 from kudu_storage.errors import BadFormat
-from kudu_storage.protos import message_class
 from kudu_storage.tablet.cfile.block_source import open_column_file
 from kudu_storage.tablet.stores.delta_files import STATS_KEY, DeltaFile
 

@@ -12,10 +12,10 @@ import pytest
 import kudu_storage.client as kudu
 from kudu_storage import Tablet
 from kudu_storage.common.hybrid_time import from_micros
+from kudu_storage.common.protos import message_class
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.fs.files.pb_container import read_single
 from kudu_storage.fs.superblock import TYPE, write_superblock
-from kudu_storage.protos import message_class
 from kudu_storage.replay import replay
 from kudu_storage.tablet.stores.history import mark_by_age, mark_by_files
 

@@ -16,8 +16,8 @@ from kudu_storage._native.rows import RowLayout
 from kudu_storage._native.stores import MemRowSet, thread_has_allowance
 from kudu_storage._native.tablet import Applier, LogFollower, LoggedWrites
 from kudu_storage._native.wal import NamedStores
+from kudu_storage.common.protos import message_class
 from kudu_storage.errors import BadFormat, Contradiction, InternalError, Unsupported
-from kudu_storage.protos import message_class
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.wal.tools.entries import COMMIT, segment_entries
 

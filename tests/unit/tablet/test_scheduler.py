@@ -25,8 +25,8 @@ from support.thread_limit import thread_limit
 from support.waiting import wait_until
 
 import kudu_storage.tablet.scheduler as scheduler_module
+from kudu_storage.common.process import control_groups
 from kudu_storage.errors import DiskError, InvalidArgument, MemoryBackpressure, TabletClosed
-from kudu_storage.process import control_groups
 from kudu_storage.tablet.maintenance import cancellation
 from kudu_storage.tablet.maintenance.facts import TabletFacts
 from kudu_storage.tablet.maintenance.policies import Action

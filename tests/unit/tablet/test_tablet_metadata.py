@@ -12,10 +12,10 @@ from support.tablet import delta_rows
 from support.tablet.mini_tablet import new_superblock
 
 from kudu_storage._native.testing import RecordingDisk
+from kudu_storage.common.protos import message_class
 from kudu_storage.errors import DiskError, InvalidArgument
 from kudu_storage.fs.blocks import BlockManager, open_block_manager
 from kudu_storage.fs.superblock import read_superblock
-from kudu_storage.protos import message_class
 from kudu_storage.tablet.maintenance.rowset_writer import ROWSET
 from kudu_storage.tablet.stores.metadata import RowSetEdit, SuperblockChange, TabletMetadata, apply_change
 

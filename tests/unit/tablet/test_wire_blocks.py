@@ -11,8 +11,8 @@ from hypothesis import strategies as st
 from support.files.blocks import ALL_TYPES, SAMPLE_ROW, column, rows_of
 
 from kudu_storage._native.rows import ColumnarEncoder, ColumnBlock, RowwiseEncoder, decode_columnar, decode_rowwise
+from kudu_storage.common.protos import message_class
 from kudu_storage.errors import BadFormat, InternalError, InvalidArgument, LimitExceeded
-from kudu_storage.protos import message_class
 from kudu_storage.schema.schema import Schema
 from kudu_storage.tablet.scans.wire_blocks import (
     ColumnarResponse,

@@ -42,9 +42,9 @@ from kudu_storage.fs.file_system import check_file_system, locked, server_instan
 from kudu_storage.fs.files.layout import segment_name
 from kudu_storage.fs.roots import ServerRoots, server_roots
 from kudu_storage.fs.superblock import read_superblock, write_superblock
-from kudu_storage.local_replica.copy.copied_files import CopiedFiles
-from kudu_storage.local_replica.copy.held_files import StoppedReplica
 from kudu_storage.rpc.services import Request
+from kudu_storage.tablet.replica.copy.copied_files import CopiedFiles
+from kudu_storage.tablet.replica.copy.held_files import StoppedReplica
 
 
 def state_of(roots: ServerRoots, tablet_id: str) -> str:

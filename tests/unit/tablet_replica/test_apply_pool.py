@@ -11,7 +11,7 @@ import pytest
 from support.thread_limit import thread_limit
 from support.waiting import in_loop
 
-from kudu_storage.background.loop_pool import LoopPool
+from kudu_storage.common.background.loop_pool import LoopPool
 
 
 def outcome(pool, work):

@@ -9,8 +9,8 @@ from support.tablet.store_follower import Follower
 from support.tablet.write_requests import NUMBERED, alter_request, wider, write_request
 
 from kudu_storage.fs.superblock import read_superblock, write_superblock
-from kudu_storage.local_replica.copy.rules import final_superblock
 from kudu_storage.schema.row_codec import RowOp
+from kudu_storage.tablet.replica.copy.rules import final_superblock
 from kudu_storage.tablet.stores.auto_increment import stored_counter
 
 

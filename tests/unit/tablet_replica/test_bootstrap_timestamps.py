@@ -10,9 +10,9 @@ from support.tablet.store_follower import SECOND, Follower
 from support.tablet.write_requests import inserts, write_request
 
 from kudu_storage import Tablet
+from kudu_storage.common.protos import message_class
 from kudu_storage.fs.blocks import open_block_manager
 from kudu_storage.fs.files.layout import find_tablets
-from kudu_storage.protos import message_class
 from kudu_storage.replay import replay
 from kudu_storage.replay.comparison import compare_replicas
 from kudu_storage.replay.rebuild import rebuild

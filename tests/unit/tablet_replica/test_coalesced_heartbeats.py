@@ -25,9 +25,9 @@ from consensus.transport.addresses import split_address
 from kudu_servers.tablet_replica.coalesced_heartbeats import REQUEST_BYTES_MAX, SERVICE, Heartbeats
 from kudu_servers.tablet_replica.transport import TabletTransport
 from kudu_storage import Log
+from kudu_storage.common.protos import message_class
 from kudu_storage.errors import RemoteError
 from kudu_storage.fs import Disk
-from kudu_storage.protos import message_class
 from kudu_storage.rpc import connect
 from kudu_storage.rpc.core.codes import RpcCode
 from kudu_storage.rpc.core.framing import Method

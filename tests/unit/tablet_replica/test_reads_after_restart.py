@@ -24,7 +24,7 @@ from kudu_servers.tserver.server import TabletServer
 from kudu_servers.tserver.writes import write_handler
 from kudu_storage._native.base import HybridClock, system_us
 from kudu_storage.common.hybrid_time import from_micros
-from kudu_storage.protos import message_class
+from kudu_storage.common.protos import message_class
 from kudu_storage.rpc import CallOptions, Proxy
 from kudu_storage.rpc.services import Service
 

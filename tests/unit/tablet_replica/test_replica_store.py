@@ -11,11 +11,11 @@ from support.tablet.store_follower import SECOND, Follower
 from support.tablet.write_requests import SCHEMA, alter_request, inserts, request_id, wider, write_request
 
 from kudu_storage import Log
-from kudu_storage.local_replica.replicated import STALE, recovery
-from kudu_storage.local_replica.replicated.log_retention import REPLACED_OWNER
-from kudu_storage.protos import message_class
-from kudu_storage.replay import recovered_rows
+from kudu_storage.common.protos import message_class
 from kudu_storage.schema.row_codec import RowOp
+from kudu_storage.tablet.bootstrap import recovered_rows
+from kudu_storage.tablet.replica.replicated import STALE, recovery
+from kudu_storage.tablet.replica.replicated.log_retention import REPLACED_OWNER
 
 WIDE = wider(SCHEMA, "n")
 

@@ -16,10 +16,10 @@ from consensus.transport.codes import AppStatus, TabletRefusal
 from kudu_servers.tablet_replica import machine, memory_gate
 from kudu_storage.common.limits import KIB, MIB, RPC_FRAME_BYTES_MAX
 from kudu_storage.errors import CorruptionError, RemoteError, TabletClosed
-from kudu_storage.local_replica.replicated import STALE, request_key
-from kudu_storage.local_replica.replicated.admission import ROWS_MAX
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.schema import ColumnSchema, Schema
+from kudu_storage.tablet.replica.replicated import STALE, request_key
+from kudu_storage.tablet.replica.replicated.admission import ROWS_MAX
 
 pytestmark = pytest.mark.simulated
 

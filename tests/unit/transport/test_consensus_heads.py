@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from consensus.transport._native import make_update_head, make_update_response, update_head, update_response
-from kudu_storage.protos import message_class
+from kudu_storage.common.protos import message_class
 
 request_pb: Any = message_class("kudu.consensus.ConsensusRequestPB")
 response_pb: Any = message_class("kudu.consensus.ConsensusResponsePB")

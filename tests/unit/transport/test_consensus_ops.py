@@ -7,8 +7,8 @@ import pytest
 from support.rpc.consensus_wire import CHANGE_CONFIG, NO_OP, WRITE, batch, config_record, request
 
 from consensus.transport._native import fixed64_field, ops_field, prepare_ops, split_request
+from kudu_storage.common.protos import message_class
 from kudu_storage.errors import BadFormat, BadFrame, FrameTooLarge, InvalidArgument
-from kudu_storage.protos import message_class
 
 RECORD = config_record(["a" * 32, "b" * 32])
 OPS = [(1, 1, NO_OP, b""), (1, 2, WRITE, b"two"), (1, 3, WRITE, b"x" * 200), (1, 4, CHANGE_CONFIG, RECORD),

@@ -20,8 +20,8 @@ from consensus.transport.codes import AppStatus, CopyDenial, TabletError
 from consensus.transport.ports import CopyRequest
 from consensus.transport.service import SERVICE
 from kudu_storage.common.opid import OpId
+from kudu_storage.common.protos import message_class
 from kudu_storage.errors import RemoteError, Unsupported, WaitTimeout
-from kudu_storage.protos import message_class
 from kudu_storage.rpc import Proxy, connect
 from kudu_storage.rpc.core.codes import RpcCode
 

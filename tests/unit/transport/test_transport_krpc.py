@@ -18,8 +18,8 @@ from consensus.transport import Endpoint, LogBatches, Operations, TransportOptio
 from consensus.transport.peers import EARLY_BYTES_MAX
 from consensus.transport.service import SERVICE
 from kudu_storage.common.opid import OpId
+from kudu_storage.common.protos import message_class
 from kudu_storage.errors import ConnectionLost, InvalidArgument, NoSuchMethod, RequestRefused, ServerUnavailable
-from kudu_storage.protos import message_class
 from kudu_storage.rpc import Method, connect
 from kudu_storage.rpc.connection import ClientConnection
 

@@ -18,8 +18,8 @@ from consensus.transport import codes, configs, wire
 from consensus.transport._native import ops_field
 from consensus.transport.names import Names, is_uuid, uuid_of_name
 from kudu_storage.common.opid import OpId
+from kudu_storage.common.protos import message_class
 from kudu_storage.errors import BadFrame, InvalidArgument
-from kudu_storage.protos import message_class
 
 A, B, C = (letter * 32 for letter in "abc")
 NAMES = Names([A, B, C])

@@ -8,8 +8,8 @@ from support.waiting import in_loop, until, until_result
 
 from kudu_servers.base.health import SERVICE
 from kudu_servers.tserver.server import TabletServer
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import InvalidArgument
-from kudu_storage.protos import pb
 from kudu_storage.rpc import Proxy
 from kudu_storage.wal.reader import open_segment
 

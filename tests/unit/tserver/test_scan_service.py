@@ -50,8 +50,8 @@ from kudu_storage import Tablet
 from kudu_storage._native.stores import thread_reads
 from kudu_storage.common.hybrid_time import from_micros
 from kudu_storage.common.limits import COLUMN_COUNT_MAX
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import BadChecksum, InvalidArgument, RemoteError, ServerTooBusy
-from kudu_storage.protos import pb
 from kudu_storage.rpc.proxy import typed_method
 from kudu_storage.schema.keys import encode_key
 from kudu_storage.schema.raw_cells import cell_of

@@ -32,7 +32,7 @@ from kudu_servers.tablet_replica.counts import ScanCounts
 from kudu_servers.tserver.scans import ScanOptions, ScanService, service
 from kudu_storage import Tablet
 from kudu_storage._native.base import HybridClock
-from kudu_storage.protos import pb
+from kudu_storage.common.protos import pb
 from kudu_storage.rpc import CallRefused
 from kudu_storage.schema.keys import encode_key
 from kudu_storage.schema.raw_cells import cell_of

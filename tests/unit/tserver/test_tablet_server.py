@@ -30,11 +30,11 @@ from kudu_servers.tablet_manager.backoff import Backoff
 from kudu_servers.tablet_manager.manager import TabletManager
 from kudu_servers.tserver.server import TabletServer
 from kudu_storage._native.testing import RecordingDisk
+from kudu_storage.common.protos import message_class
 from kudu_storage.errors import ConnectionLost, DirectoryLocked, InvalidArgument, NotFound, RemoteError, RequestRefused
 from kudu_storage.fs.consensus_metadata import read_consensus_metadata
 from kudu_storage.fs.file_system import check_file_system
 from kudu_storage.fs.roots import server_roots
-from kudu_storage.protos import message_class
 from kudu_storage.rpc import CallOptions, ConnectionOptions, Method, Proxy, Request, Server, Service, ServiceRegistry
 
 

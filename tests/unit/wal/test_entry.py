@@ -8,8 +8,8 @@ from support.wal.segments import golden, memory_file, scan
 
 from kudu_storage._native.wal import EntryTally, SegmentScanner, parse_batch
 from kudu_storage.common.opid import OpId
+from kudu_storage.common.protos import message_class
 from kudu_storage.errors import BadFormat
-from kudu_storage.protos import message_class
 
 BatchPB: Any = message_class("kudu.log.LogEntryBatchPB")
 REPLICATE, COMMIT = 1, 2

@@ -20,7 +20,7 @@ from kudu_storage.errors import DiskError, InvalidArgument, LogPoisoned, NoSpace
 from kudu_storage.fs.files.key_providers import provider_of
 from kudu_storage.fs.files.server_keys import read_wrapped_key
 from kudu_storage.fs.roots import server_roots
-from kudu_storage.keys.rotation import rotate_key
+from kudu_storage.tablet.replica.key_rotation import rotate_key
 from kudu_storage.wal.archive import archiver, log_archive
 from kudu_storage.wal.archive.layout import key_name, parse_timeline, timeline_name
 from kudu_storage.wal.archive.stores import DirectoryStore

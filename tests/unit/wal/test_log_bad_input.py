@@ -17,6 +17,7 @@ from typing import Any
 import pytest
 
 from kudu_storage import Log, LogCache
+from kudu_storage.common.protos import message_class
 from kudu_storage.errors import (
     BadFormat,
     CorruptionError,
@@ -27,7 +28,6 @@ from kudu_storage.errors import (
     NotFound,
     WrongType,
 )
-from kudu_storage.protos import message_class
 
 NO_NUMBERS: list[Any] = ["1", b"1", 1.0, 1.5, math.nan, [], decimal.Decimal(1), object()]
 

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from kudu_storage import Log, Tablet, schema_of
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import CorruptionError, DiskError, KuduStorageError
-from kudu_storage.protos import pb
 
 TABLET_ID = "a" * 32
 OPTIONS = {"segment_size": "16KiB", "compression": "none"}

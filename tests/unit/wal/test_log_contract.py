@@ -204,7 +204,7 @@ def test_typed_entries_out_of_sequence_are_refused(messages: list[Any], what: st
 
 
 def test_kinds_are_not_mixed_in_a_batch(tmp_path: Path) -> None:
-    from kudu_storage.protos import message_class
+    from kudu_storage.common.protos import message_class
 
     batch: Any = message_class("kudu.log.LogEntryBatchPB")()
     batch.entry.add(type=1).replicate.CopyFrom(replicate(1, 1))

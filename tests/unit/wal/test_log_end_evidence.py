@@ -8,9 +8,9 @@ import pytest
 from support.wal.stored_faults import overwrite
 
 from kudu_storage import Log
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import CorruptionError, InvalidArgument, MissingOperations
 from kudu_storage.fs import Disk
-from kudu_storage.protos import pb
 from kudu_storage.wal.fill.acknowledged import last_acknowledged
 from kudu_storage.wal.fill.torn_tail import torn_tail
 from kudu_storage.wal.log_inspection import surveyed

@@ -12,6 +12,7 @@ from support.wal.typed_entries import commit, replicate
 from consensus.transport._native import prepare_ops
 from kudu_storage import Log
 from kudu_storage._native.wal import LogCaches, drop_kept_batches, kept_batch_bytes
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import (
     BadChecksum,
     Collected,
@@ -21,7 +22,6 @@ from kudu_storage.errors import (
     NotFound,
     NotYetWritten,
 )
-from kudu_storage.protos import pb
 
 OPTIONS = {"create": True, "durability": "os", "segment_size": "16KiB", "compression": "none", "cache_size": 0}
 

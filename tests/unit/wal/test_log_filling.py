@@ -11,9 +11,9 @@ from support.commands import run_ours
 from support.wal.stored_faults import drop_manifests
 
 from kudu_storage import Log, Tablet, schema_of
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import InvalidArgument, LogLocked
 from kudu_storage.keys import readable_with
-from kudu_storage.protos import pb
 from kudu_storage.wal.reader import open_segment
 from kudu_storage.wal.tools.offline_log import OfflineLog
 from kudu_storage.wal.tools.repair import repair

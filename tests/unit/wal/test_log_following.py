@@ -15,8 +15,8 @@ from support.racing import DEADLINE_S
 from kudu_storage import Log
 from kudu_storage._native.testing import RecordingDisk
 from kudu_storage._native.wal import Entry
+from kudu_storage.common.protos import message_class
 from kudu_storage.errors import InvalidArgument, LogPoisoned, NotYetWritten
-from kudu_storage.protos import message_class
 from kudu_storage.wal.abandoned import waiting_thread
 from kudu_storage.wal.tail_reader import LogFollower
 

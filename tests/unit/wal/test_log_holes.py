@@ -13,8 +13,8 @@ from support.wal.index_model import write_index
 from support.wal.typed_entries import commit, replicate
 
 from kudu_storage import Log
+from kudu_storage.common.protos import message_class
 from kudu_storage.errors import MissingOperations, NotYetWritten
-from kudu_storage.protos import message_class
 
 # How the entries lie in the file: one a batch, three a batch, all in one.
 GROUPINGS = {"alone": 1, "threes": 3, "together": 1000}

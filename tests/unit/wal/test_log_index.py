@@ -17,8 +17,8 @@ from support.wal.index_model import Slots, put_slot, slots_of, write_index
 from kudu_storage import Log
 from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.common.opid import OpId
+from kudu_storage.common.protos import message_class
 from kudu_storage.errors import DiskError, InvalidArgument, NotFound
-from kudu_storage.protos import message_class
 from kudu_storage.wal.log_index import (
     SLOT_BYTES,
     SLOTS_PER_CHUNK,

@@ -14,6 +14,7 @@ import pytest
 from kudu_storage import Log
 from kudu_storage._native.testing import RecordingDisk
 from kudu_storage._native.wal import EntryIterator
+from kudu_storage.common.protos import message_class
 from kudu_storage.errors import (
     Collected,
     InvalidArgument,
@@ -24,7 +25,6 @@ from kudu_storage.errors import (
     NoSpace,
     NotYetWritten,
 )
-from kudu_storage.protos import message_class
 
 
 def _operation(term: int, index: int, payload: bytes = b"") -> Any:

@@ -15,6 +15,7 @@ from support.wal.typed_entries import commit, replicate
 
 from kudu_storage import Log
 from kudu_storage._native.wal import Entry, EntryIterator, parse_batch, read_batch_at
+from kudu_storage.common.protos import message_class
 from kudu_storage.errors import (
     Collected,
     CorruptionError,
@@ -23,7 +24,6 @@ from kudu_storage.errors import (
     LogClosed,
     NotYetWritten,
 )
-from kudu_storage.protos import message_class
 from kudu_storage.wal.log_truncation import encode_entry
 
 CODECS = ["none", "lz4", "snappy", "zlib"]

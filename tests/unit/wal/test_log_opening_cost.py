@@ -9,8 +9,8 @@ import pytest
 
 from kudu_storage import Log
 from kudu_storage._native.testing import RecordingDisk
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import CorruptionError, MissingSegment
-from kudu_storage.protos import pb
 from kudu_storage.wal import reader
 from kudu_storage.wal.manifest import MANIFEST_NAME
 from kudu_storage.wal.retention import RetentionPolicy

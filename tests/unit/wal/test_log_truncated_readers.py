@@ -10,8 +10,8 @@ import pytest
 from consensus.transport._native import prepare_ops
 from kudu_storage import Log
 from kudu_storage._native.testing import RecordingDisk
+from kudu_storage.common.protos import message_class
 from kudu_storage.errors import NotYetWritten
-from kudu_storage.protos import message_class
 
 READERS: dict[str, Callable[[Log], Iterator[Any]]] = {
     "read": lambda log: log.read(), "payloads": lambda log: log.payloads(),

@@ -11,7 +11,7 @@ from support.files.encryption import KEY, filled_tablet, write_rows
 
 from kudu_storage import Log, Tablet
 from kudu_storage.errors import NotFound
-from kudu_storage.replay.log.found import find_log
+from kudu_storage.tablet.bootstrap.log.found import find_log
 from kudu_storage.wal.reader import list_segments, open_segment
 
 SPARE = 24

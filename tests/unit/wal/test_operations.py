@@ -8,8 +8,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from kudu_storage._native.wal import LogScan, encode_commits, look, operations
+from kudu_storage.common.protos import message_class
 from kudu_storage.errors import BadFormat, InvalidArgument
-from kudu_storage.protos import message_class
 
 _batch: Any = message_class("kudu.log.LogEntryBatchPB")
 _record: Any = message_class("kudu.consensus.ChangeConfigRecordPB")

@@ -13,6 +13,7 @@ from support.wal.segments import CODEC_DIRECTORIES, golden, memory_file, scan, s
 from kudu_storage._native.base import crc32c
 from kudu_storage._native.wal import SegmentScanner, find_entry_header, read_batch_at
 from kudu_storage.common.limits import ENTRY_BATCH_BYTES_MAX
+from kudu_storage.common.protos import message_class
 from kudu_storage.errors import (
     BadChecksum,
     BadFormat,
@@ -27,7 +28,6 @@ from kudu_storage.errors import (
     Truncated,
     Unsupported,
 )
-from kudu_storage.protos import message_class
 from kudu_storage.wal.reader import check_sequence, is_segment_name, list_segments, open_segment
 
 NONE = spec.Codec.NONE

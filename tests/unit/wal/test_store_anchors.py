@@ -13,8 +13,8 @@ from support.wal.crafted_log import TABLET_ID, TIMESTAMP_STEP, CraftedLog, int64
 from support.wal.segments import open_segments
 
 from kudu_storage._native.wal import StoreAnchors, StoreUse
+from kudu_storage.common.protos import message_class
 from kudu_storage.errors import BadFormat
-from kudu_storage.protos import message_class
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.wal.tools.entries import COMMIT, segment_entries
 

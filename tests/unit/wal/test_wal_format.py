@@ -11,8 +11,8 @@ from support.wal import wal_format as spec
 from support.wal.random_log import random_log
 from support.wal.wal_format import Codec, Ending
 
+from kudu_storage.common.protos import message_class
 from kudu_storage.errors import BadFormat, ForeignFile, LimitExceeded, NewerVersion, Truncated
-from kudu_storage.protos import message_class
 
 ROOT = fixtures_root()
 

@@ -7,10 +7,10 @@ from collections import Counter
 from collections.abc import Iterator
 
 from kudu_servers.tablet_manager.files import MASTERS_TABLET
-from kudu_storage.admin.rebalancing.layout import TabletLayout
-from kudu_storage.admin.rebalancing.leaders import plan_transfers
-from kudu_storage.admin.rebalancing.machines import Machines
-from kudu_storage.admin.rebalancing.replicas import Goals, plan_moves
+from kudu_storage.client.admin.rebalancing.layout import TabletLayout
+from kudu_storage.client.admin.rebalancing.leaders import plan_transfers
+from kudu_storage.client.admin.rebalancing.machines import Machines
+from kudu_storage.client.admin.rebalancing.replicas import Goals, plan_moves
 from sim.cluster.admin import command, flag_of, healing_time_s
 from sim.cluster.registry import check
 from sim.cluster.replication import CatalogTablet, Census

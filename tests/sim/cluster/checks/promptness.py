@@ -10,8 +10,8 @@ from collections.abc import Iterator
 
 import kudu_storage.client as kudu
 from kudu_storage.changes import Checkpoint
-from kudu_storage.changes.iterator import IDLE_CHECKPOINT_S
 from kudu_storage.client.cluster.attempts import PATIENCE_S
+from kudu_storage.table.changes.iterator import IDLE_CHECKPOINT_S
 from sim.cluster.admin import flag_of
 from sim.cluster.checks.data import new_user
 from sim.cluster.checks.healing import healed_census

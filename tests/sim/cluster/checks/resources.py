@@ -17,11 +17,11 @@ from typing import Any
 
 from kudu_servers.master.server import Master
 from kudu_storage._native.wal import _close_inherited_extents
+from kudu_storage.common.protos import pb
 from kudu_storage.fs.block_references import live_references
 from kudu_storage.fs.files.layout import TEMPORARY_INFIX, segment_name
-from kudu_storage.local_replica.replicated.log_retention import REPLACED_OWNER, SCHEMA_OWNER
-from kudu_storage.protos import pb
 from kudu_storage.tablet.maintenance.delta_policy import GARBAGE_SHARE_MIN
+from kudu_storage.tablet.replica.replicated.log_retention import REPLACED_OWNER, SCHEMA_OWNER
 from kudu_storage.wal.archive.archiver import process_archiver
 from kudu_storage.wal.manifest import MANIFEST_NAME
 from kudu_storage.wal.reader import open_segment

@@ -4,7 +4,7 @@ from __future__ import annotations
 import random
 
 from kudu_servers.tablet_manager.files import MASTERS_TABLET
-from kudu_storage.admin.single_server import CONSENSUS
+from kudu_storage.client.admin.single_server import CONSENSUS
 from sim.cluster.admin import call_server, command, error_of, holding_redundancy, insist
 from sim.cluster.probes import get_page
 from sim.cluster.registry import fault

@@ -5,7 +5,7 @@ import functools
 import random
 
 from kudu_servers.tablet_manager.files import MASTERS_TABLET
-from kudu_storage.admin.single_server import CONSENSUS
+from kudu_storage.client.admin.single_server import CONSENSUS
 from sim.cluster import admin
 from sim.cluster.admin import command, flag_of, holding_redundancy, insist, set_maintenance_mode
 from sim.cluster.cluster import Server

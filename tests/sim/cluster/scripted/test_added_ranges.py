@@ -10,8 +10,8 @@ from support.servers.timed_tables import change_policy, create_timed, row_days, 
 from support.waiting import wait_until
 
 from kudu_storage.client.cluster.deadlines import Deadline
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import KuduTimedOut
-from kudu_storage.protos import pb
 from sim.cluster.scripted.test_retention import page_of, skip_days, span, until_ranges
 from sim.cluster.scripted.test_safe_restarts import only, rolling_restart
 

@@ -8,7 +8,7 @@ from support.models.table_histories import altered, contents, write
 import kudu_storage.client as kudu
 from kudu_servers.local.tables import create_table
 from kudu_storage.backup import backup_table
-from kudu_storage.backup.layout import time_text
+from kudu_storage.client.backup.layout import time_text
 from sim.cluster.local_cluster import SimulatedCluster
 
 

@@ -12,7 +12,7 @@ from support.models.table_histories import write
 from kudu_servers.local.tables import create_table
 from kudu_storage._native.base import crc32c
 from kudu_storage.backup import backup_table
-from kudu_storage.backup.layout import MANIFEST, METADATA
+from kudu_storage.client.backup.layout import MANIFEST, METADATA
 from sim.cluster.local_cluster import SimulatedCluster
 from sim.cluster.scripted.test_backup_commands import new_table
 from sim.cluster.scripted.test_changed_past import copy_directories

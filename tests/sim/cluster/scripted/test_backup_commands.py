@@ -15,8 +15,9 @@ from support.waiting import wait_until
 
 import kudu_storage.client as kudu
 from kudu_servers.local.tables import create_table
-from kudu_storage.backup import backing_up, backup_checkpoint, backup_table, backup_tables, restore_table
-from kudu_storage.backup.staging import staging_in
+from kudu_storage.backup import backup_checkpoint, backup_table, backup_tables, restore_table
+from kudu_storage.client.backup import backing_up
+from kudu_storage.client.backup.staging import staging_in
 from kudu_storage.errors import KuduAborted
 from sim.cluster.local_cluster import SimulatedCluster
 from sim.cluster.scripted.test_changed_past import copy_once, copying

@@ -9,7 +9,7 @@ from support.servers.ranged_tables import create_ranged, keys_of, write_keys
 from kudu_storage.client import RangePartition
 from kudu_storage.client.cluster import tablets
 from kudu_storage.client.cluster.tablets import location_pages
-from kudu_storage.protos import pb
+from kudu_storage.common.protos import pb
 from sim.cluster.scripted.test_added_ranges import add_range
 
 

@@ -18,15 +18,16 @@ from support.waiting import wait_until
 
 import kudu_storage.client as kudu
 from kudu_servers.local.tables import create_table
-from kudu_storage.admin.table_copy import CopySettings
-from kudu_storage.backup import backing_up, backup_table, copy_state, following
-from kudu_storage.backup.following import Follower
+from kudu_storage.backup import backup_table
 from kudu_storage.changes import Checkpoint
+from kudu_storage.client.admin.table_copy import CopySettings
+from kudu_storage.client.backup import backing_up, copy_state, following
+from kudu_storage.client.backup.following import Follower
 from kudu_storage.client.cluster import vanished_tablets
 from kudu_storage.client.cluster.masters import Masters
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import CheckpointExpired, HistoryDiverged, KuduInvalidArgument, KuduNotFound
 from kudu_storage.fs.superblock import read_superblock
-from kudu_storage.protos import pb
 from kudu_storage.tablet.stores.superblock_extras import stored_history_mark
 from sim.cluster.local_cluster import SimulatedCluster
 

@@ -8,8 +8,8 @@ from support.commands import run_ours, succeeds
 from support.servers.timed_tables import change_policy, configs, create_timed, row_days, today, write_days
 
 import kudu_storage.client as kudu
-from kudu_storage.backup import following
 from kudu_storage.changes import Upserted
+from kudu_storage.client.backup import following
 from kudu_storage.errors import ClusterError, KuduNotSupported
 from sim.cluster.local_cluster import SimulatedCluster
 from sim.cluster.scripted.test_changed_past import copy_once, copying
@@ -40,7 +40,7 @@ def test_a_soft_deleted_target_gives_a_warning(cluster, client, tmp_path):
     succeeds(*between(cluster, "copy"), "--write_type=")
     client.soft_delete_table("standby", 3600)
     (rows := tmp_path / "rows.csv").write_text("id,v\n2,2\n")
-    logging.getLogger("kudu_storage.admin").addHandler(logged := logging.handlers.BufferingHandler(100))
+    logging.getLogger("kudu_storage.client.admin").addHandler(logged := logging.handlers.BufferingHandler(100))
     for words in (between(cluster, "copy"), between(cluster, "compare"),
                   ("table", "import", cluster.master_addresses, "standby", str(rows))):
         succeeds(*words)

@@ -13,10 +13,10 @@ from support.servers.ranged_tables import create_ranged
 from support.waiting import wait_until
 
 from kudu_servers.local.tables import create_table
-from kudu_storage.admin import survey
-from kudu_storage.admin.doctor.diagnosis import diagnose
-from kudu_storage.admin.doctor.examination import examine
-from kudu_storage.admin.placement import tablets_of
+from kudu_storage.client.admin import survey
+from kudu_storage.client.admin.doctor.diagnosis import diagnose
+from kudu_storage.client.admin.doctor.examination import examine
+from kudu_storage.client.admin.placement import tablets_of
 from sim.cluster.local_cluster import SimulatedCluster
 
 ODD_NAME = "-it's $(a) table"

@@ -10,7 +10,7 @@ from support.waiting import wait_until
 from kudu_storage.client.cluster import table_scan
 from kudu_storage.client.scan_source import TableSource
 from kudu_storage.errors import KuduNotFound
-from kudu_storage.query.source import ReadPoint
+from kudu_storage.table.sql.source import ReadPoint
 from sim.cluster.local_cluster import SimulatedCluster
 
 

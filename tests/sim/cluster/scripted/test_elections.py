@@ -11,11 +11,11 @@ from support.servers.raw_writes import RawWrite
 from support.waiting import wait_until
 
 import kudu_storage.client as kudu
-from kudu_storage.admin.single_server import CONSENSUS, SingleServer
+from kudu_storage.client.admin.single_server import CONSENSUS, SingleServer
 from kudu_storage.client.cluster.addresses import parse_addresses
 from kudu_storage.client.cluster.deadlines import Deadline
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import ClusterError
-from kudu_storage.protos import pb
 from sim.cluster.local_cluster import Machines
 from sim.cluster.workloads.raw_rpcs import Unserved
 

@@ -10,10 +10,10 @@ from support.files.encryption import KEY, MARKER, OTHER_KEY, files_with_marker, 
 from support.models.table_histories import altered, contents, rows_of, write
 
 import kudu_storage.client as kudu
-from kudu_storage.admin.table_copy import CopySettings
 from kudu_storage.backup import backup_checkpoint, backup_table, restore_table
-from kudu_storage.backup.encryption import Keys
-from kudu_storage.backup.following import Follower
+from kudu_storage.client.admin.table_copy import CopySettings
+from kudu_storage.client.backup.encryption import Keys
+from kudu_storage.client.backup.following import Follower
 from kudu_storage.errors import InvalidArgument, MissingKey, WrongKey
 from kudu_storage.fs.files.key_providers import ClusterKey
 from sim.cluster.local_cluster import SimulatedCluster

@@ -9,7 +9,7 @@ from support.commands import refusal, succeeds
 from support.waiting import wait_until
 
 from kudu_servers.local.tables import create_table
-from kudu_storage.admin import decommission
+from kudu_storage.client.admin import decommission
 from kudu_storage.client.cluster import statuses
 from sim.cluster.local_cluster import Machines, SimulatedCluster
 from sim.cluster.scripted.test_failed_moves import maintenance, replica_counts

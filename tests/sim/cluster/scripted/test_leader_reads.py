@@ -22,7 +22,7 @@ from kudu_storage import schema_of
 from kudu_storage.client import aio
 from kudu_storage.client.cluster.masters import Masters
 from kudu_storage.errors import InvalidArgument, KuduTimedOut
-from kudu_storage.query.source import ReadPoint
+from kudu_storage.table.sql.source import ReadPoint
 from sim.cluster.admin import call_server
 from sim.cluster.local_cluster import Machines, SimulatedCluster
 

@@ -23,10 +23,10 @@ from support.wal.stored_faults import FAULTS, overwrite
 
 from kudu_servers.local.tables import create_table
 from kudu_servers.master.group import CONSENSUS
+from kudu_storage.common.protos import pb
 from kudu_storage.errors import ClusterError, ServerFailed
 from kudu_storage.fs.files import kinds
 from kudu_storage.fs.files.kinds import KINDS, Place
-from kudu_storage.protos import pb
 from sim.cluster.local_cluster import SimulatedCluster
 from sim.cluster.scripted.test_doctor import doctor
 from sim.cluster.world import note

@@ -10,7 +10,7 @@ from support.servers.both_engines import write_events
 
 from kudu_servers.local.tables import create_table
 from kudu_storage.client.keep_alive_thread import KeepAliveThread
-from kudu_storage.query.source import ReadPoint
+from kudu_storage.table.sql.source import ReadPoint
 
 
 @pytest.mark.slow

@@ -136,7 +136,7 @@ def test_a_restore_keeps_the_expired_ranges_of_a_policy_that_was_paused(client, 
 @on_one_server
 def test_restores_and_copies_get_the_policy_and_keep_their_rows(cluster, client, tmp_path):
     day, masters, policy = skip_days(0.5), cluster.master_addresses, {"unit": "day", "ahead": 1, "keep": 1}
-    logging.getLogger("kudu_storage.admin").addHandler(warnings := BufferingHandler(10))
+    logging.getLogger("kudu_storage.client.admin").addHandler(warnings := BufferingHandler(10))
     table = create_timed(client, **policy)
     write_days(table, day, day + 1)
     first = backup_table(table, tmp_path)

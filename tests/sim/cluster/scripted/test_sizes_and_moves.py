@@ -13,7 +13,7 @@ from support.servers.steady_writer import SteadyWriter
 from support.waiting import wait_until
 
 from kudu_servers.local.tables import create_table
-from kudu_storage.admin.membership import Membership
+from kudu_storage.client.admin.membership import Membership
 from kudu_storage.client.cluster import statuses
 from kudu_storage.common.limits import MIB
 from sim.cluster.local_cluster import Machines, SimulatedCluster

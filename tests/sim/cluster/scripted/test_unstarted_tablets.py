@@ -8,10 +8,10 @@ import pytest
 from support.commands import run_ours, succeeds
 from support.servers.ranged_tables import create_ranged, keys_of, write_keys
 
-from kudu_storage.admin import survey
-from kudu_storage.admin.doctor import examination
-from kudu_storage.admin.doctor.probes import probe_tablets
-from kudu_storage.admin.placement import started_tablets_of
+from kudu_storage.client.admin import survey
+from kudu_storage.client.admin.doctor import examination
+from kudu_storage.client.admin.doctor.probes import probe_tablets
+from kudu_storage.client.admin.placement import started_tablets_of
 from sim.cluster.scripted.test_added_ranges import add_range_without_waiting, fill_two_disks
 from sim.cluster.scripted.test_safe_restarts import objection, only, rolling_restart
 

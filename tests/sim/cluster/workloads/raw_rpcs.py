@@ -9,8 +9,8 @@ import kudu_storage.client as kudu
 from kudu_storage._native.rows import Router, RowBatch, decode_rowwise
 from kudu_storage.client.cluster.servers import TABLET_SERVER
 from kudu_storage.client.cluster.tablets import Tablet, TabletServer
+from kudu_storage.common.protos import message_class
 from kudu_storage.errors import RpcError
-from kudu_storage.protos import message_class
 from kudu_storage.rpc.proxy import Answer, CallOptions
 from kudu_storage.schema import types
 from kudu_storage.schema.schema import ColumnSchema, Schema

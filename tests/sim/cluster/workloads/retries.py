@@ -5,7 +5,7 @@ import random
 import uuid
 
 import kudu_storage.client as kudu
-from kudu_storage.protos import pb
+from kudu_storage.common.protos import pb
 from sim.cluster.model.rows import Operation
 from sim.cluster.model.tables import Table
 from sim.cluster.registry import workload

@@ -13,7 +13,7 @@ from kudu_storage import Log, backup_directory
 from kudu_storage.errors import CorruptionError, InvalidArgument, LogClosed, LogLocked, MissingKey
 from kudu_storage.fs.files.key_providers import ClusterKey
 from kudu_storage.fs.roots import server_roots
-from kudu_storage.keys.rotation import rotate_key
+from kudu_storage.tablet.replica.key_rotation import rotate_key
 from kudu_storage.wal.number_file import NumberFile
 from kudu_storage.wal.short_runs import ANCHORED_NAME
 

@@ -40,7 +40,7 @@ from kudu_storage.fs.files import kinds
 from kudu_storage.fs.files.key_providers import ClusterKey
 from kudu_storage.fs.roots import server_roots
 from kudu_storage.fs.superblock import read_superblock
-from kudu_storage.keys.rotation import rotate_key
+from kudu_storage.tablet.replica.key_rotation import rotate_key
 from kudu_storage.wal.manifest import MANIFEST_NAME
 from kudu_storage.wal.reader import open_segment
 

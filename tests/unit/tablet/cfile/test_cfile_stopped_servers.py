@@ -11,8 +11,8 @@ from support.fixtures import NO_RECORDINGS, fixtures_root
 
 from kudu_storage._native.stores import BlockSink, BloomWriter, CFileReader, CFileWriter, ColumnCursor
 from kudu_storage._native.tablet import BloomReader
+from kudu_storage.common.protos import message_class
 from kudu_storage.fs.files.pb_container import read_single
-from kudu_storage.protos import message_class
 from kudu_storage.tablet.cfile.block_source import open_column_file
 
 SERVERS = ["file-bm-clean", "leader-pending-kill9", "many-rowsets-kill9"]

@@ -1,5 +1,0 @@
-"""The tables in the directories of stopped or running servers, for SQL and scans. See docs/sql_command.md."""
-from kudu_storage.directories.directories import Directories
-from kudu_storage.directories.table import DirectoryTable
-
-__all__ = ["Directories", "DirectoryTable"]

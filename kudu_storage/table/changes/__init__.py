@@ -1,0 +1,1 @@
+"""What the change streams of a cluster's table and of an embedded tablet share. Opens nothing."""

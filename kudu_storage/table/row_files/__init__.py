@@ -1,0 +1,1 @@
+"""Reads CSV, JSON, Parquet and Arrow files as the rows of a table."""

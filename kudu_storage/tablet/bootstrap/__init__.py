@@ -1,0 +1,1 @@
+"""Kudu's tablet bootstrap: recovers a replica's rows from its rowsets and log. See docs/internals/replay.md."""
