@@ -35,7 +35,8 @@ CPU_COUNT = len(os.sched_getaffinity(0))
 # Cython's own support code is compiled once, into this module, instead of into each.
 SHARED = "kudu_storage._native._cython"
 SHARED_SOURCE = Path(*SHARED.split("."))
-STUB_GENERATOR = "kudu_storage/common/protos/stub_generator.py"
+PROTOS = "kudu_storage/common/protos"
+STUB_GENERATOR = f"{PROTOS}/stub_generator.py"
 # Cython marks the code that runs once, at import. Optimising it takes a seventh of the compiler's time.
 COLD = ("CYTHON_SMALL_CODE", '__attribute__((cold, optimize("O0")))')
 CIMPORT = re.compile(r"^\s*from\s+((?:kudu_storage|consensus|kudu_servers)[\w.]*)\s+cimport\s+(\w*)", re.MULTILINE)
@@ -109,13 +110,13 @@ class BuildDescriptors(Command):
 
     def target(self) -> Path:
         base = ROOT if self.editable_mode or self.inplace else Path(self.build_lib or "build/lib")
-        return base / "kudu_storage/common/protos" / "descriptors.binpb"
+        return base / PROTOS / "descriptors.binpb"
 
     def stub(self) -> Path:
         return self.target().with_name("pb.pyi")
 
     def run(self) -> None:
-        source_root = ROOT / "kudu_storage/common/protos"
+        source_root = ROOT / PROTOS
         sources = sorted(str(p.relative_to(source_root)) for p in source_root.rglob("*.proto"))
         self.target().parent.mkdir(parents=True, exist_ok=True)
         subprocess.run(
@@ -132,7 +133,7 @@ class BuildDescriptors(Command):
         return {}
 
     def get_source_files(self) -> list[str]:
-        return [STUB_GENERATOR, *(str(p.relative_to(ROOT)) for p in (ROOT / "kudu_storage/common/protos").rglob("*.proto"))]
+        return [STUB_GENERATOR, *(str(p.relative_to(ROOT)) for p in (ROOT / PROTOS).rglob("*.proto"))]
 
 
 class BuildExt(build_ext):

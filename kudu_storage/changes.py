@@ -9,5 +9,7 @@
 from kudu_storage.table.changes.checkpoints import Checkpoint
 from kudu_storage.table.changes.events import Deleted, Event, RangeAdded, RangeDropped, SchemaChanged, Upserted
 from kudu_storage.table.changes.iterator import ChangeStream
+lazy from kudu_storage.client.change_stream import AsyncChangeStream
 
-__all__ = ["ChangeStream", "Checkpoint", "Deleted", "Event", "RangeAdded", "RangeDropped", "SchemaChanged", "Upserted"]
+__all__ = ["AsyncChangeStream", "ChangeStream", "Checkpoint", "Deleted", "Event", "RangeAdded", "RangeDropped",
+           "SchemaChanged", "Upserted"]

@@ -1,6 +1,6 @@
 """HealthService, by which `cluster doctor` learns of a server's disks, certificates and connections to its peers.
 
-The RPC is described in kudu_storage/common/protos/kudu_storage/health.proto. A request names peers by UUID only, so a caller
+The RPC is described in common/protos/kudu_storage/health.proto. A request names peers by UUID only, so a caller
 cannot make the server connect to an address that it does not use anyway.
 May not touch: files. Runs on the event loop.
 """

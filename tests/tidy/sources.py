@@ -12,7 +12,7 @@ from tidy.native_modules import EXTENSIONS
 
 ROOT = Path(__file__).resolve().parents[2]
 PACKAGES = ("kudu_storage", "consensus", "kudu_servers")        # Each imports only those before it.
-GENERATED_STUB = ROOT / "kudu_storage/common/protos/pb.pyi"       # A build writes it, so a fresh clone does not have it.
+GENERATED_STUB = ROOT / "kudu_storage/common/protos/pb.pyi"     # A build writes it, so a fresh clone does not have it.
 SOURCES_AND_STUBS = sorted(path for package in PACKAGES for path in (ROOT / package).rglob("*")
                            if path.suffix in {".py", ".pyx", ".pxd", ".pyi"} and path != GENERATED_STUB)
 SOURCES = [path for path in SOURCES_AND_STUBS if path.suffix != ".pyi"]

@@ -1,6 +1,7 @@
 """The packages in docs/architecture.md are those in the tree, and imports and cimports follow its dependencies."""
 from __future__ import annotations
 
+import ast
 import re
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
@@ -9,38 +10,37 @@ from pathlib import Path
 
 import pytest
 from tidy.native_modules import EXTENSIONS
-from tidy.sources import MODULES, PACKAGES, ROOT, SOURCES, imports_of, module_of, name_of, ours_of
+from tidy.sources import MODULES, PACKAGES, ROOT, SOURCES, imports_of, module_of, name_of, ours_of, syntax_of
 
 pytestmark = pytest.mark.shared_fork        # Each source is parsed only once.
 PAGE = (ROOT / "docs/architecture.md").read_text()
 # The lowest modules of kudu_storage, which every package may import. Each imports only those before it.
-OPEN_TO_ALL = ("errors", "common", "process", "protos", "schema")
-FRONT = ""      # a package's own __init__.py and __main__.py
-# Each subpackage and the sibling packages that it may import.
+OPEN_TO_ALL = ("errors", "common", "common.process", "common.protos", "schema", "common.background")
+FRONT = ""      # a module that only exports names, and __main__.py
+# Each subpackage, or part of one that stands above the rest of it, and the others that it may import.
 ARROWS = {
     "kudu_storage": {
         "_native": "",
-        "background": "_native",
-        "table": "_native background",
-        "changes": "_native background table",
-        "query": "_native table",
-        "row_files": "_native table",
-        "fs": "_native background",
-        "wal": "_native background fs",
-        "tablet": "_native background table fs",
-        "replay": "_native table fs wal tablet",
-        "scrub": "_native background fs wal tablet replay",
-        "local_replica": "_native background fs wal tablet replay",
-        "embedded": "_native background table query changes fs wal tablet scrub replay local_replica",
-        "archive": "_native background fs wal replay embedded",
-        "directories": "_native table query fs wal tablet embedded",
-        "rpc": "_native background",
-        "keys": "_native fs wal rpc",
-        "client": "_native background table query changes rpc",
-        "admin": "_native background table rpc client",
-        "backup": "_native background table fs changes client admin",
-        "cli": "_native background table query row_files fs wal tablet replay local_replica embedded directories "
-               "archive changes rpc keys client admin backup scrub",
+        "table": "_native",
+        "table.changes": "_native table",
+        "table.sql": "_native table",
+        "table.row_files": "_native table",
+        "fs": "_native",
+        "wal": "_native fs",
+        "tablet": "_native table fs",
+        "tablet.bootstrap": "_native table fs wal tablet",
+        "tablet.scrub": "_native fs wal tablet tablet.bootstrap",
+        "tablet.replica": "_native fs wal tablet tablet.bootstrap",
+        "replay": "_native table fs wal tablet tablet.bootstrap",
+        "embedded": "_native table table.changes table.sql fs wal tablet tablet.bootstrap tablet.scrub tablet.replica "
+                    "replay",
+        "embedded.directories": "_native table table.sql fs wal tablet embedded",
+        "archive": "_native fs wal tablet.bootstrap replay embedded",
+        "rpc": "_native",
+        "client": "_native table table.changes table.sql rpc",
+        "client.admin": "_native table rpc client",
+        "client.backup": "_native table table.changes fs client client.admin",
+        "cli": "",      # It may import all.
     },
     "consensus": {
         "raft": "",
@@ -62,7 +62,7 @@ ARROWS = {
         "node": "tablet_replica base tablet_manager tserver master",
     },
 }
-STORAGE_FOR_CONSENSUS = {*OPEN_TO_ALL, "_native", "background", "fs", "wal", "scrub", "rpc"}
+STORAGE_FOR_CONSENSUS = {*OPEN_TO_ALL, "_native", "fs", "wal", "tablet.scrub", "rpc"}
 ONLY_IN_PICKLES = {"kudu_storage.embedded.shared.tablet", "kudu_storage.wal.shared.log"}
 # What the upper packages take from native modules themselves, because no storage or network package offers it.
 NATIVE_IN = {
@@ -119,10 +119,18 @@ OPENS = {package: {sub.strip("`/"): opens for sub, opens, *_ in table_of(f"`{pac
 NATIVE = {module.strip("`"): set(re.findall(r"`(\w+)/`", parts)) for module, parts in table_of("module")}
 
 
+def only_exports(path: Path) -> bool:
+    body = syntax_of(path).body if path.suffix == ".py" else []
+    return "\n__all__ = " in path.read_text() and bool(body) and all(
+        isinstance(node, ast.Expr | ast.Import | ast.ImportFrom | ast.Assign) for node in body)
+
+
 def place_of(module: str) -> tuple[str, str]:
-    """The top-level package and the subpackage of a module."""
-    package, sub, *_ = [*module.split("."), FRONT]
-    return package, FRONT if sub == "__main__" else sub
+    """The top-level package of a module, and its subpackage or the part of it that ARROWS names."""
+    package, sub, part, *_ = [*module.split("."), FRONT, FRONT]
+    if f"{sub}.{part}" in (*OPEN_TO_ALL, *ARROWS[package]):
+        return package, f"{sub}.{part}"
+    return package, sub if sub in (*OPEN_TO_ALL, *ARROWS[package]) else FRONT
 
 
 def subpackages_in(directory: Path) -> set[str]:
@@ -149,9 +157,21 @@ def require_none(imports: Iterable[tuple[str, str]]) -> None:
 
 def test_the_page_has_each_package_below_those_that_it_imports() -> None:
     for package in PACKAGES:
-        subs = [sub for sub in OPENS[package] if sub not in OPEN_TO_ALL]
-        assert set(OPENS[package]) == subpackages_in(ROOT / package) and set(subs) == ARROWS[package].keys()
-        assert not [sub for place, sub in enumerate(subs) if not set(ARROWS[package][sub].split()) <= set(subs[:place])]
+        order, arrows = list(OPENS[package]), ARROWS[package]
+        assert set(order) == subpackages_in(ROOT / package) == {
+            sub.split(".")[0] for sub in arrows} | ({"common", "schema"} if package == "kudu_storage" else set())
+        assert not [(sub, other) for sub, others in arrows.items() for other in others.split()
+                    if order.index(other.split(".")[0]) > order.index(sub.split(".")[0])]
+
+
+def test_the_reference_shows_objects_under_modules_that_only_export_names() -> None:
+    shown = {name for page in (ROOT / "docs/reference").glob("*.md")
+             for name in re.findall(r"^::: (\S+)", page.read_text(), re.MULTILINE)} - MODULES.keys()
+    homes = {name.rpartition(".")[0] for name in shown}
+    assert {home for home in homes if not only_exports(MODULES[home])} == {
+        "kudu_storage.client",          # install_as_kudu() needs the package itself.
+        "kudu_storage.client.client",   # kudu-python has its classes under this name.
+        "kudu_storage.client.aio"}
 
 
 def test_the_page_has_each_native_module_with_its_directories() -> None:
@@ -201,12 +221,12 @@ def test_servers_import_neither_the_embedded_tablet_nor_the_replica_library() ->
 
 def follows_an_arrow(module: str, name: str) -> bool:
     (package, sub), (other_package, other) = place_of(module), place_of(name)
-    if other_package != package or sub in {FRONT, other}:
+    if other_package != package or sub in {FRONT, other, "cli"} or only_exports(MODULES[module]):
+        return True
+    if sub == "common.background" and name.startswith("kudu_storage._native.base."):
         return True
     if sub in OPEN_TO_ALL:
         return other in OPEN_TO_ALL[:OPEN_TO_ALL.index(sub)]
-    if other == FRONT:
-        return sub in {"client", "cli"}
     return other in {*OPEN_TO_ALL, *ARROWS[package][sub].split()}
 
 
@@ -240,7 +260,7 @@ def test_no_package_imports_what_imports_it() -> None:
 
     graph: dict[str, set[str]] = defaultdict(set)
     for path in SOURCES:
-        if path.parent.parent != ROOT and module_of(path) not in ONLY_IN_PICKLES:
+        if path.parent.parent != ROOT and module_of(path) not in ONLY_IN_PICKLES and not only_exports(path):
             graph[directory_of(path)] |= {directory_of(MODULES[name]) for name in ours_of(path)}
     require_no_cycle(graph)
 
@@ -263,14 +283,14 @@ def opens_no_sockets(path: Path) -> bool:
     package, sub = place_of(module_of(path))
     if name_of(path).startswith(("kudu_storage/embedded/shared/", "kudu_storage/fs/object_stores/")):
         return False        # The page names these two exceptions.
-    return sub in OPEN_TO_ALL or OPENS[package].get(sub) in {"nothing", "files"}
+    return sub in OPEN_TO_ALL or OPENS[package].get(sub.split(".")[0]) in {"nothing", "files"}
 
 
 def test_only_network_packages_open_sockets() -> None:
     # Logs and tablets can be awaited, which is all that storage packages use asyncio for.
-    awaitable = {"wal.log_waiters", "background.blocking", "background.loop_pool", "background.tasks",
-                 "table.write_queue", "embedded.aio", "embedded.aio_threads", "embedded.aio_transaction",
-                 "process.event_loop", "_native.wal.futures"}
+    awaitable = {"wal.log_waiters", "common.background.blocking", "common.background.loop_pool",
+                 "common.background.tasks", "table.write_queue", "embedded.aio", "embedded.aio_threads",
+                 "embedded.aio_transaction", "common.process.event_loop", "_native.wal.futures"}
     require_none((module_of(path), name) for path in filter(opens_no_sockets, SOURCES) for name in imports_of(path)
                  if name.split(".")[0] in NETWORK
                  and not (name.startswith("asyncio") and module_of(path).removeprefix("kudu_storage.") in awaitable))

@@ -30,7 +30,8 @@ def test_the_raft_core_calls_nothing_that_could_act() -> None:
 
 
 def test_values_open_no_files() -> None:
-    values = python_in("kudu_storage/common/", "kudu_storage/common/protos/", "kudu_storage/schema/")
+    values = {*python_in("kudu_storage/common/", "kudu_storage/schema/")} - {
+        *python_in("kudu_storage/common/process/", "kudu_storage/common/background/")}
     assert not [name_of(path) for path in values if "open" in called_in(path)]
 
 

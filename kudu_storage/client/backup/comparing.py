@@ -1,7 +1,7 @@
 """Compares the columns, ranges and rows of two tables: `table compare`.
 
-- Between two rounds, a standby has exactly the rows of its stored checkpoint (following.py, table/changes/rounds.py). So the
-  standby and its state are read at one snapshot, and the source at that state's checkpoint. Both may be in use.
+- Between two rounds, a standby has exactly the rows of its stored checkpoint (following.py, table/changes/rounds.py).
+  So the standby and its state are read at one snapshot, and the source at that state's checkpoint. Both may be in use.
 - Rows are compared by their number and their hash, which do not depend on the hash partitioning.
 """
 import datetime

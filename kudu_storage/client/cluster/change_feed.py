@@ -9,7 +9,7 @@
   next call repeats the round.
 - A step that is cancelled loses nothing.
 - Memory holds one batch for each tablet that is being read.
-- Before a round's first event, each of its tablets is checked for lost operations (table/changes/rounds.py). On our servers
+- Before a round's first event, each of its tablets is checked for lost operations. On our servers
   that also shows that it can be read, so a consumer drops no range whose rows cannot be sent again.
 - Nor does a consumer drop the range of a tablet that the catalog has lost (table/changes/rounds.py).
 Runs on the event loop.

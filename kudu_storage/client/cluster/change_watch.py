@@ -1,8 +1,8 @@
 """Asks our tablet servers which tablets have changed, so that a change stream neither polls nor scans the others,
 and which have lost operations.
 
-The RPC is described in common/protos/kudu_storage/changes.proto. Each server is first sent a Ping that requires the feature,
-and one that declines never sees the RPC.
+The RPC is described in common/protos/kudu_storage/changes.proto. Each server is first sent a Ping that requires the
+feature, and one that declines never sees the RPC.
 
 - A wakeup is only a hint. A tablet is left out of a round only if a replica has said that it is unchanged.
 - A failed RPC raises no error. A row of the tablet is scanned, which retries or reports the error, and the server that

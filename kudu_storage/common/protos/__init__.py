@@ -91,7 +91,7 @@ def _load() -> DescriptorPool:
         data = Path(__file__).with_name(_DESCRIPTORS).read_bytes()
     except FileNotFoundError:
         raise ImportError(
-            f"kudu_storage/common/protos/{_DESCRIPTORS} is missing: the package was not built. Install it with pip, or in a "
+            f"{_DESCRIPTORS} of {__name__} is missing: the package was not built. Install it with pip, or in a "
             "checkout run: python setup.py build_descriptors --inplace (needs grpcio-tools)"
         ) from None
     loaded = descriptor_pool.DescriptorPool()

@@ -31,6 +31,7 @@ from kudu_storage.fs.files.key_providers import (
     CLUSTER_KEY_VERSION,
     DEFAULT_VERSION,
     ROTATING_VERSION,
+    ClusterKey,
     DefaultProvider,
     KeyProvider,
     WrappedKey,
@@ -292,3 +293,12 @@ def decrypts(key: ServerKey, roots: Sequence[Path]) -> bool:
                 return True
             is_refuted = is_refuted or any(start)
     return not is_refuted
+
+
+def readable_with(key: bytes) -> contextlib.AbstractContextManager[None]:
+    """Within a `with` block, let functions without a `key` argument, such as `replay()`, read encrypted directories.
+
+    It applies to all threads, and it does not encrypt new directories. A server key that was unlocked stays in the
+    memory of the process until that ends.
+    """
+    return offered(ClusterKey(key))

@@ -1,7 +1,7 @@
 """Works out, just before a query runs, which rows its scans can leave out (needed_rows.py, join_keys.py).
 
 - A need belongs to one use of a table in the query's text. So a query gets none if it names a view, a macro or anything
-  else that may read tables or replace a built-in function. table/sql/snapshots.py guards against others, by counting binds.
+  else that may read tables or replace a built-in function. snapshots.py guards against others, by counting binds.
 - Needs assume DuckDB's own dialect, sort order and collation. A query gets none while its connection has others.
 - A scan compares strings by their bytes. So the keys of a join are used only if their bound type has no collation.
 - A key query that fails must leave no trace. It would abort a transaction, so none runs within one.

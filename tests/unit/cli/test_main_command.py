@@ -17,8 +17,8 @@ from kudu_storage._native.base import crc32c_engine, crc32c_engines
 from kudu_storage.cli.main import COMMANDS
 
 HEAVY = ("google", "pyarrow", "pandas", "polars", "numpy", "asyncio", "ssl", "lz4", "cramjam", "crcmod",
-         "kudu_storage._native", "kudu_storage.common.protos", "kudu_storage.fs", "kudu_storage.wal", "kudu_storage.replay",
-         "kudu_storage.embedded")
+         "kudu_storage._native", "kudu_storage.common.protos", "kudu_storage.fs", "kudu_storage.wal",
+         "kudu_storage.replay", "kudu_storage.embedded")
 
 
 def run(*arguments: str) -> subprocess.CompletedProcess[str]:

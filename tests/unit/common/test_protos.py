@@ -119,7 +119,8 @@ def test_unknown_type_is_a_key_error() -> None:
 
 
 def test_the_pool_is_private_and_importing_loads_nothing() -> None:
-    code = ("import sys, kudu_storage.common.protos as p; assert not [m for m in sys.modules if m.startswith('google')]\n"
+    code = ("import sys, kudu_storage.common.protos as p\n"
+            "assert not [m for m in sys.modules if m.startswith('google')]\n"
             "p.message_class('kudu.log.LogEntryPB')\n"
             "from google.protobuf import descriptor_pool\n"
             "try: descriptor_pool.Default().FindMessageTypeByName('kudu.log.LogEntryPB')\n"

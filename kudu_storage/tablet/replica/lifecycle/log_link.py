@@ -1,4 +1,4 @@
-"""Ties an open tablet's superblocks to its log, so that replay can tell an older one (tablet/bootstrap/superblock_age.py)."""
+"""Ties an open tablet's superblocks to its log, so that replay can tell an older one (superblock_age.py)."""
 import contextlib
 from collections.abc import Iterator
 
