@@ -15,8 +15,8 @@ LABEL = re.compile(r"(?<![\w\\%-])(?!S3\b|C23\b)[A-Z]\d{1,2}(?!\w)")
 DEFINED = Counter(label for page in PAGES
                   for label in re.findall(r"^\| ([A-Z]\d{1,2}) \|", page.read_text(), re.MULTILINE))
 TESTS = [path for path in sorted((ROOT / "tests").rglob("*.py")) if path != Path(__file__).resolve()]
-# The other sources still define labels of their own.
-CHECKED = [path for path in SOURCES_AND_STUBS if not re.search("row_files|applier.pxd", name_of(path))]
+# The readers of row files still define labels of their own.
+CHECKED = [path for path in SOURCES_AND_STUBS if "row_files" not in name_of(path)]
 
 
 def test_each_label_has_one_definition() -> None:

@@ -1,25 +1,25 @@
 """Applies writes in log order, to a MemRowSet or to the delta stores of flushed rowsets. New writes, writes of a log that is
 replayed, and writes that a leader sent all go this way.
 
- A1  Operations come in index order, each once, from one thread at a time; readers may run beside it (memrowset.M5).
- A2  judge.pxd decides what becomes of a row.
- A3  A write without a COMMIT gets one: `commit` has its results. What a COMMIT says already is trusted: the row is in the
-     store that it names, and what names flushed stores alone is passed over. Nothing is written down then.
-     A row of a rowset that is later than the superblock is changed wherever it is live (named_stores.N3).
- A4  A row is live in one place at most. Without a COMMIT it is looked for in the MemRowSet, then in the one that is being
-     flushed, then in the rowsets (key range, bloom filter, key index). A key that is live nowhere is inserted into the
-     MemRowSet.
- A5  Changes of a row that is being copied to a new rowset go to both places, and its result names both
-     (internals/tablet.C6): the frozen MemRowSet's once it has output rowsets, those of rowsets that are `inherited`.
- A6  Limits of sizes are for new writes, which each replica checks against its own, as in Kudu. A write that a log has with its
-     COMMIT was taken by a server with limits that no file tells.
- A7  A log that was not synced can lose a COMMIT, and the operations after it, although their rows were flushed. Where that is
-     proven (tablet/bootstrap/lost_tail.py), an operation is not applied to a row whose own flushed history has reached its timestamp.
-     The writes to one row have rising timestamps; the writes to one rowset do not.
- A8  Where the rowsets are not at hand (`is_log_alone`), all rows are those of the MemRowSet. A key that is not there is then
-     unknown if operations before the log are missing (judge.J3).
- A9  A replay may have written its earlier MemRowSets to rowsets that no COMMIT knows (`spilled`). A row that is sought in the
-     MemRowSet, and is not live there, is sought in those, and counts as one of the MemRowSet.
+- Operations come in index order, each once, from one thread at a time; readers may run beside it.
+- judge.pxd decides what becomes of a row.
+- A write without a COMMIT gets one: `commit` has its results. What a COMMIT says already is trusted: the row is in the
+  store that it names, and what names flushed stores alone is passed over. Nothing is written down then. A row of a rowset
+  that is later than the superblock is changed wherever it is live.
+- A row is live in one place at most. Without a COMMIT it is looked for in the MemRowSet, then in the one that is being
+  flushed, then in the rowsets (key range, bloom filter, key index). A key that is live nowhere is inserted into the
+  MemRowSet.
+- Changes of a row that is being copied to a new rowset go to both places, and its result names both: the frozen
+  MemRowSet's once it has output rowsets, those of rowsets that are `inherited`.
+- Limits of sizes are for new writes, which each replica checks against its own, as in Kudu. A write that a log has with its
+  COMMIT was taken by a server with limits that no file tells.
+- A log that was not synced can lose a COMMIT, and the operations after it, although their rows were flushed. Where that is proven
+  (tablet/bootstrap/lost_tail.py), an operation is not applied to a row whose own flushed history has reached its timestamp. The
+  writes to one row have rising timestamps; the writes to one rowset do not.
+- Where the rowsets are not at hand (`is_log_alone`), all rows are those of the MemRowSet. A key that is not there is then
+  unknown if operations before the log are missing (judge.pxd).
+- A replay may have written its earlier MemRowSets to rowsets that no COMMIT knows (`spilled`). A row that is sought in the
+  MemRowSet, and is not live there, is sought in those, and counts as one of the MemRowSet.
 """
 
 # What apply_write() returns.
@@ -47,9 +47,9 @@ cdef struct WriteOperation:
     int64_t auto_counter        # of the auto-incrementing column, before the first row
     Slice results               # the TxResultPB of its COMMIT
     bint has_commit
-    uint32_t cell_bytes_max     # of rows of a new write (A6); 0: there is no limit, for either
+    uint32_t cell_bytes_max     # of rows of a new write; 0: there is no limit, for either
     size_t key_bytes_max        # of rows that it inserts
-    bint may_be_flushed         # it has no COMMIT, and the log has lost COMMITs of flushed operations: A7
+    bint may_be_flushed         # it has no COMMIT, and the log has lost COMMITs of flushed operations
     int64_t first_ahead         # number of its first row in `ahead`; -1: its rows were not looked for
 
 cdef struct Trouble:
@@ -100,7 +100,7 @@ cdef class Applier:
     # For writes with a COMMIT:
     cdef NamedStores named          # None: there are none
     cdef StorePlace** named_places  # in `stores`, by the place of a rowset in `named`; NULL: it has no row
-    cdef bint is_log_alone          # The rowsets are not at hand, so all rows are in the MemRowSet (A8).
+    cdef bint is_log_alone          # The rowsets are not at hand, so all rows are in the MemRowSet.
     cdef object before_search       # called once before a row is sought in all stores, whose LiveRows it completes; or None
     cdef uint64_t marked_time       # of the latest write above `named.flushed_until` whose changes are marked as flushed; 0: none
     cdef RowKnowledge absent        # what is known of a key that is nowhere
@@ -114,7 +114,7 @@ cdef class Applier:
     cdef OperationCounts operations
     cdef readonly int64_t auto_counter      # the highest id of the auto-incrementing column that any write has shown
     cdef Trouble trouble            # of the last write that could not be applied
-    # The rowsets to which a replay has written its earlier MemRowSets (A9).
+    # The rowsets to which a replay has written its earlier MemRowSets.
     cdef RowStores spilled
     cdef KeysAhead spilled_ahead    # numbered as `ahead` is
     cdef int64_t spilled_number     # of the row in hand, in `spilled_ahead`; -1: it was not looked for
