@@ -117,7 +117,7 @@ cdef class Replayer:
     cdef int64_t applied_term
     cdef uint64_t applied_time
     cdef readonly uint64_t ordered_timestamp    # the highest one applied that no later operation can be below
-    cdef public bint has_lost_commits   # operations without a COMMIT may be flushed (replay/lost_tail.py)
+    cdef public bint has_lost_commits   # operations without a COMMIT may be flushed (bootstrap/lost_tail.py)
     cdef Problem trouble                # the first; code 0: none
     cdef readonly object cut_timestamp  # None, or: nothing at or above it may be shown
     cdef bytes event_raw
