@@ -1,5 +1,4 @@
 """The options and reports of commands that import a row file, or dry-run an import."""
-import shlex
 import sys
 from collections.abc import Callable
 from pathlib import Path
@@ -8,6 +7,7 @@ from typing import Any, Final
 import click
 
 from kudu_storage.cli.progress import ProgressLine
+lazy from kudu_storage.common.shell import shell_words
 lazy from kudu_storage.errors import KuduStorageError, RowFileError
 lazy from kudu_storage.schema.schema import Schema
 lazy from kudu_storage.table.row_files.options import ReadOptions
@@ -98,12 +98,12 @@ def in_flags(error: KuduStorageError) -> KuduStorageError:
 
 def _flags(option: str, value: object) -> str:
     if isinstance(value, dict):
-        return " ".join(f"--column {shlex.quote(f'{name}={column or str()}')}" for name, column in value.items())
+        return " ".join(shell_words("--column", f"{name}={column or ''}") for name, column in value.items())
     if isinstance(value, tuple):
-        return " ".join(f"--null {shlex.quote(word)}" for word in value or ("",))
+        return " ".join(shell_words("--null", word) for word in value or ("",))
     if isinstance(value, bool):
         return f"--{option}" if value else f"--{option} no"
-    return f"--{option} {'tab' if value == _TAB else shlex.quote(str(value))}"
+    return shell_words(f"--{option}", "tab" if value == _TAB else str(value))
 
 
 def show_reading(path: Path, table: Schema, format: Any, options: ReadOptions, *, quiet: bool,

@@ -5,9 +5,14 @@ import shlex
 type Word = str | os.PathLike[str] | int
 
 
+def shell_words(*words: Word) -> str:
+    """Return a part of a command, such as an option with its value."""
+    return shlex.join(map(str, words))
+
+
 def shell_command(*words: Word) -> str:
     """Return a command in backticks."""
-    return f"`{shlex.join(map(str, words))}`"
+    return f"`{shell_words(*words)}`"
 
 
 def command(*words: Word) -> str:

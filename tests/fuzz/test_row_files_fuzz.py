@@ -1,70 +1,61 @@
-"""Text of any kind as rows: the same whatever pieces it comes in, as Python's own readers have it, or refused; never
-more.
-
-The native readers alone: what a file's text is taken for is settled before them.
-"""
+"""Any text is read as Python's own readers read it, or refused, in whatever pieces it comes."""
 from __future__ import annotations
 
 import csv
 import io
 import json
 import random
-from collections.abc import Callable
+import re
+from pathlib import Path
 from typing import Any
 
+import pyarrow
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from support.effort import tries
 from support.files.blocks import ALL_TYPES, SAMPLE_ROW, column, rows_of
 
-from kudu_storage._native.row_files import CsvRows, JsonRows, TextRows
 from kudu_storage._native.rows import ColumnBlock
 from kudu_storage._native.rows import csv_text as csv_of
 from kudu_storage._native.rows import jsonl as jsonl_of
-from kudu_storage.schema.schema import Schema
+from kudu_storage.errors import RowFileError
+from kudu_storage.row_files import ReadOptions, open_rows
+from kudu_storage.table.row_files.cells import parsed
+from kudu_storage.table.row_files.names import LEFT_OUT
+from kudu_storage.table.row_files.notation import Misfit, usual_text
+from kudu_storage.table.row_files.splitters import CsvSplitter, Dialect, JsonSplitter
 
-TEXTS = Schema((column("a", "STRING"), column("b", "STRING"), column("c", "STRING")))
-Outcome = tuple[list[tuple[Any, ...]], tuple[str, int] | None]
-
-
-def csv_reader(schema: Schema, *, guarded: bool = False) -> TextRows:
-    return planned(CsvRows(schema, range(len(schema)), b","), guarded=guarded)
-
-
-def json_reader(schema: Schema) -> TextRows:
-    rows = JsonRows(schema)
-    for position, name in enumerate(schema.names):
-        rows.add_key(json.dumps(name)[1:-1].encode(), position)
-    return planned(rows, epoch="us")
+Outcome = tuple[list[tuple[Any, ...]], tuple[str, int | None] | None]
 
 
-def planned(rows: TextRows, **more: Any) -> TextRows:
-    for position in range(len(rows.schema)):
-        rows.plan(position, decimal_mark=".", date_order="dmy", empty="null", **more)
-    return rows
-
-
-def read(rows: TextRows, text: bytes, rng: random.Random | None = None) -> Outcome:
-    """All rows, and the fault that ends them with its line. With an rng the text comes in small pieces."""
+def split(form: str, names: Any, data: bytes, rng: random.Random | None = None, *,
+          dialect: Dialect | None = None) -> Outcome:
+    """The fields of all rows, and the error that ends them with its line. With an rng the text comes in pieces."""
+    if form == "csv":
+        splitter: Any = CsvSplitter("utf-8", dialect or Dialect(",", None), range(len(names)), {}, short_rows=False,
+                                    is_blank_a_row=True)
+    else:
+        splitter = JsonSplitter("utf-8", lambda key, _: names.index(key) if key in names else LEFT_OUT)
+    text, pieces = data.decode(errors="surrogateescape"), []
+    while rng and len(text) > (size := rng.choice([1, 2, 7, 40, 300])):
+        size += text[size - 1:size + 1] == "\r\n"
+        pieces.append((text[:size], False))
+        text = text[size:]
     found: list[tuple[Any, ...]] = []
-    at = 0
-    while True:
-        status = rows.fill()
-        if status == "more":
-            size = len(text) if rng is None else rng.choice([1, 2, 7, 40, 3000])
-            if at < len(text):
-                rows.feed(text[at:at + size])
-                at += size
-            else:
-                rows.finish()
-            continue
-        block = rows.take()
-        found += block.to_tuples() if block is not None else []
-        if status == "fault":
-            return found, (rows.fault[0], rows.next_line)
-        if status == "end":
-            return found, None
+    for batch in splitter.batches([*pieces, (text, True)], 0, 0):
+        for row in range(batch.row_count):
+            if error := batch.errors.get(row):
+                return found, (re.split("[:'\"]", error.detail)[0], error.line)
+            fields = [batch.fields.get(position) for position in range(len(names))]
+            found.append(tuple(each and (each.text(row) or each.texts[row].as_py()) for each in fields))
+    return found, None
+
+
+def read(path: Path, data: bytes, **options: Any) -> list[tuple[Any, ...]]:
+    path.write_bytes(data)
+    with open_rows(path, ALL_TYPES, options=ReadOptions(**options)) as rows:
+        return [row for block in rows.blocks() for row in block.to_tuples()]
 
 
 def corrupted(text: bytes, rng: random.Random) -> bytes:
@@ -82,41 +73,84 @@ def corrupted(text: bytes, rng: random.Random) -> bytes:
     return text[:at] + text[other:other + 30] + text[at:]
 
 
-SAMPLES: dict[str, tuple[Callable[[Schema], TextRows], Callable[[ColumnBlock], bytes]]] = {
-    "csv": (csv_reader, csv_of), "jsonl": (json_reader, jsonl_of)}
+BLOCK = ColumnBlock.from_tuples(ALL_TYPES, [SAMPLE_ROW, SAMPLE_ROW[:1] + SAMPLE_ROW[1:16] * 2] * 2)
+SAMPLES = {"csv": csv_of(BLOCK, header=True), "jsonl": jsonl_of(BLOCK)}
+
+
+def samples(form: str, rng: random.Random, count: int) -> list[bytes]:
+    texts = [SAMPLES[form]] * tries(count)
+    for share in (1, 0.6, 0.3):
+        texts = [corrupted(text, rng) if rng.random() < share else text for text in texts]
+    return texts
 
 
 @pytest.mark.parametrize("form", SAMPLES)
-@pytest.mark.parametrize("seed", range(4))
-def test_corrupt_text_parses_the_same_in_any_chunking(form: str, seed: int) -> None:
-    reader, writer = SAMPLES[form]
-    rng = random.Random(seed)
-    sample = writer(ColumnBlock.from_tuples(ALL_TYPES, [SAMPLE_ROW, SAMPLE_ROW[:1] + SAMPLE_ROW[1:16] * 2] * 3))
-    faults = 0
-    for _ in range(tries(150)):
-        text = sample
-        for _ in range(rng.randrange(1, 4)):
-            text = corrupted(text, rng)
-        whole = read(reader(ALL_TYPES), text)
-        assert read(reader(ALL_TYPES), text, rng) == whole, text
+@pytest.mark.parametrize("seed", range(2))
+def test_corrupt_text_is_split_the_same_in_any_pieces(form: str, seed: int) -> None:
+    rng, faults = random.Random(seed), 0
+    for text in samples(form, rng, 80):
+        whole = split(form, ALL_TYPES.names, text)
+        assert split(form, ALL_TYPES.names, text, rng) == whole, text
         faults += whole[1] is not None
     assert faults
 
 
+@pytest.mark.parametrize("form", SAMPLES)
+def test_a_corrupt_file_is_read_or_refused(form: str, tmp_path: Path) -> None:
+    refused = 0
+    for text in samples(form, random.Random(7), 80):
+        try:
+            assert len(read(tmp_path / f"rows.{form}", text, errors_max=1)) <= len(BLOCK) + 1
+        except RowFileError:
+            refused += 1
+    assert 0 < refused < tries(80)
+
+
+MARKS = st.lists(st.sampled_from([*(bytes([byte]) for byte in b'a1 ,"\\\r\n{}[]:\xff\0'), b'"a":', b"a,b,c\n"]))
+
+
 @settings(max_examples=tries(200))
-@given(st.binary(max_size=300), st.sampled_from([csv_reader, json_reader]), st.randoms(use_true_random=False))
-def test_any_bytes_are_read_or_refused(text: bytes, reader: Callable[[Schema], TextRows], rng: random.Random) -> None:
-    whole = read(reader(TEXTS), text)
-    assert read(reader(TEXTS), text, rng) == whole
-    looked = reader(TEXTS)
-    looked.feed(text)
-    looked.finish()
-    assert looked.weigh([0, 0, 0]) in ("end", "fault") or isinstance(looked.weigh([0, 0, 0]), tuple)
+@given(st.binary(max_size=300) | MARKS.map(b"".join), st.sampled_from(list(SAMPLES)), st.integers(0, 99))
+def test_any_bytes_are_split_or_refused(text: bytes, form: str, seed: int) -> None:
+    assert split(form, ["a", "b", "c"], text, random.Random(seed)) == split(form, ["a", "b", "c"], text)
+
+
+@pytest.mark.parametrize("escape", [None, "\\"])
+def test_pyarrow_reads_regular_text_as_the_grammar_does(escape: str | None) -> None:
+    rng, by_rows = random.Random(3), Dialect(",", escape)
+    by_rows.regular = None
+    fields = ["", "a", " ", '""', '"a,\n"', '"a""b"', '5"', '"a" ', ' "a"', "\\", '"\\""', "\ufeff", "\0", '"a"b']
+    for _ in range(tries(600)):
+        text = "".join(",".join(rng.choices(fields, k=2)) + rng.choice(["\n", "\r", "\r\n"]) for _ in range(2)).encode()
+        assert split("csv", "ab", text, dialect=Dialect(",", escape)) == split("csv", "ab", text, dialect=by_rows), text
+
+
+@pytest.mark.parametrize("kind", [
+    column("v", "INT8"), column("v", "INT64"), column("v", "FLOAT"), column("v", "DOUBLE"), column("v", "DATE"),
+    column("v", "DECIMAL32", precision=5, scale=2), column("v", "DECIMAL128", precision=38, scale=30),
+    column("v", "UNIXTIME_MICROS")], ids=lambda kind: kind.type.name)
+def test_arrows_casts_agree_with_the_rules(kind: Any) -> None:
+    rng = random.Random(kind.type.name)
+    shapes = ["0", "-000", "0.00", "0,000", "00.000,0", "0.0e-00", "0" * 19, "0" * 9 + ".0", "0." + "0" * 40, "0x00"] \
+        if kind.type.name not in ("DATE", "UNIXTIME_MICROS") else [
+        day + time for day in ("2000-00-00", "00.00.2000", "00/00/2000")
+        for time in ("", "", " 00", " 00:00", "T00:00:00.000Z", "T00:00:00-00:00")]
+    for _ in range(tries(200)):
+        options = ReadOptions(decimal=rng.choice([".", ",", None]), dates=rng.choice(["dmy", "mdy", None]))
+        text = re.sub("0", lambda _: rng.choice("0000111239"), rng.choice(shapes))
+        values, faults, is_local = parsed(pyarrow.array([text], "string"), kind, options)
+        try:
+            usual = pyarrow.array([usual_text(text, kind, options)], "string")
+        except Misfit as misfit:
+            assert faults == {0: str(misfit)}, text
+            continue
+        target = "timestamp[us]" if is_local and is_local.true_count else values.type
+        assert not faults and values.cast(target) == usual.cast(target), text
 
 
 @pytest.mark.parametrize("bad_row", [b"a", b"a,b,c,d", b'a,b,"c', b"a,b,\xff"])
 def test_an_error_after_empty_lines_names_the_line_of_its_row(bad_row: bytes) -> None:
-    _, (_, line) = read(csv_reader(TEXTS), b"\n,,\r\n" + bad_row + b"\n")
+    _, (_, line) = split("csv", "abc", b"\n,,\r\n" + bad_row + b"\n")
     assert line == 3
 
 
@@ -133,7 +167,7 @@ def test_what_pythons_writer_writes_is_read_as_its_reader_has_it(table: list[tup
     expected = [tuple(row) for row in csv.reader(io.StringIO(out.getvalue(), newline=""))]
     if not all_quoted:          # rows of empty fields are none here
         expected = [row for row in expected if "".join(row)]
-    found, fault = read(csv_reader(TEXTS), out.getvalue().encode())
+    found, fault = split("csv", "abc", out.getvalue().encode())
     assert fault is None and [tuple(cell or "" for cell in row) for row in found] == expected
 
 
@@ -151,18 +185,18 @@ def test_what_pythons_json_writes_is_read_as_it_was(rows: list[dict[str, Any]], 
         data = text.encode()
     except UnicodeEncodeError:      # half a character
         return
-    found, fault = read(json_reader(TEXTS), data)
+    found, fault = split("jsonl", ["a", "b", "c"], data)
     if fault is None:
         expected = json.loads(json.dumps(rows))             # in which two halves of a character are one
         assert found == [tuple(row.get(name) for name in "abc") for row in expected]
     else:
-        assert fault[0] == "escape" and "\\ud" in text
+        assert fault[0] == "a string has an escape sequence for half of a character" and "\\ud" in text
 
 
 @pytest.mark.slow
 @settings(max_examples=tries(60))
-@given(rows_of(ALL_TYPES))
-def test_what_we_write_is_read_as_it_was(rows: list[tuple[Any, ...]]) -> None:
-    block = ColumnBlock.from_tuples(ALL_TYPES, rows)
-    assert read(csv_reader(ALL_TYPES, guarded=True), csv_of(block)) == (block.to_tuples(), None)
-    assert read(json_reader(ALL_TYPES), jsonl_of(block)) == (block.to_tuples(), None)
+@given(rows=rows_of(ALL_TYPES))
+def test_what_we_write_is_read_as_it_was(tmp_path_factory: pytest.TempPathFactory, rows: list[tuple[Any, ...]]) -> None:
+    block, directory = ColumnBlock.from_tuples(ALL_TYPES, rows), tmp_path_factory.getbasetemp()
+    assert read(directory / "rows.csv", csv_of(block, header=True), decimal=".") == block.to_tuples()
+    assert read(directory / "rows.jsonl", jsonl_of(block), epoch="us") == block.to_tuples()

@@ -11,7 +11,8 @@ def import_pyarrow() -> Any:
         import pyarrow.ipc
         import pyarrow.parquet
     except ImportError as error:
-        raise MissingExtra("Arrow and Parquet files need the package pyarrow, which cannot be imported",
+        raise MissingExtra("importing files, and Arrow and Parquet data, need the package pyarrow, which cannot be "
+                           "imported",
                            advice="pip install 'kudu-storage[arrow]'") from error
     return pyarrow
 

@@ -7,12 +7,12 @@ from kudu_storage.common.process.extras import import_pyarrow
 from kudu_storage.errors import RowFileError
 from kudu_storage.schema.frames import is_nameless_index
 from kudu_storage.schema.schema import ColumnSchema, Schema
+from kudu_storage.table.row_files.causes import CAUSE_WORDS, asks_for_zone
 from kudu_storage.table.row_files.names import LEFT_OUT, ColumnNames, names_of
 from kudu_storage.table.row_files.options import ReadOptions
 from kudu_storage.table.row_files.parquet_directory import ParquetDirectory, open_parquet
 from kudu_storage.table.row_files.source import FileSource
-from kudu_storage.table.row_files.zones import local_time
-lazy from kudu_storage.table.row_files.arrow_times import LocalTimes
+from kudu_storage.table.row_files.zones import to_utc
 
 BATCH_ROWS: Final = 32_768
 
@@ -56,10 +56,16 @@ class ArrowRowsFile:
         if column.type.name in ("DATE", "UNIXTIME_MICROS") and options.epoch and pyarrow.types.is_integer(field.type):
             counted = pyarrow.timestamp(options.epoch)
             return field.with_type(counted), lambda array: array.cast(pyarrow.int64()).cast(counted)
-        if column.type.name != "UNIXTIME_MICROS" or not local_time(options.zone) \
-                or not pyarrow.types.is_timestamp(field.type) or field.type.tz:
+        if column.type.name != "UNIXTIME_MICROS" or not pyarrow.types.is_timestamp(field.type) or field.type.tz:
             return field, lambda array: array
-        return field, LocalTimes(options.zone, self._source.path, column.name).to_utc
+        return field, lambda array: self._in_utc(array, column, options.zone)
+
+    def _in_utc(self, times: Any, column: ColumnSchema, zone: str | None) -> Any:
+        instants, faults = to_utc(times, zone)
+        for row, fault in faults.items():
+            raise RowFileError(f"{times[row].cast('string')} {CAUSE_WORDS[fault]}", path=self._source.path,
+                               column=column.name, **asks_for_zone(fault))
+        return instants
 
     def _places(self, titles: list[str], names: ColumnNames) -> dict[int, int]:
         """Map each column's position in the table to its position in the file."""

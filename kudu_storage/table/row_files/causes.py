@@ -4,7 +4,6 @@ import re
 from collections.abc import Mapping
 from typing import Any, Final
 
-from kudu_storage._native.row_files import ROW_BYTES_MAX
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import Choice, RowFileError
 from kudu_storage.schema.plain_values import NO_ZONE
@@ -14,6 +13,7 @@ from kudu_storage.table.row_files.spellings import Spelling, epochs_of
 # Words, and what RowFileError takes beside them: an option with its choices, or an advice.
 _Cause = tuple[str, dict[str, Any]]
 
+ROW_BYTES_MAX: Final = 16 * MIB
 _SHOWN: Final = 60
 _SHEET_ERRORS: Final = re.compile(r"#(REF!|VALUE!|DIV/0!|NAME\?|NUM!|NULL!|####*|SPILL!|CALC!)")
 _SHEET_DAY_ZERO: Final = datetime.date(1899, 12, 30)
@@ -29,7 +29,6 @@ CAUSE_WORDS: Final[Mapping[str, str]] = {
     "skipped": "does not exist in that time zone: the clocks were set forward",
     "twice": "occurs twice in that time zone: the clocks were set back",
     "no zone": NO_ZONE,
-    "escape": "has an invalid JSON escape sequence",
     "mark": "can be read in several ways",
     "order": "is not written in the order that the option dates says",
 }
@@ -118,7 +117,7 @@ def _other(spelling: Spelling, text: str) -> _Cause:
 
 
 def _no_number(spelling: Spelling, text: str) -> _Cause:
-    mark = spelling.plan.get("decimal_mark")
+    mark = spelling.plan.get("decimal")
     if mark and re.fullmatch(r"[-+]?[\d.,]+", text):
         seen = spelling.seen.get("point" if mark == "." else "comma")
         name = f"decimal {'point' if mark == '.' else 'comma'}"
@@ -141,10 +140,18 @@ def _no_moment(kind: str, text: str) -> _Cause:
 
 
 # -- rows --------------------------------------------------------------------------------------------------------------
-def row_error(fault: str, field: int, text: str, line: int, expected: int) -> RowFileError:
+def row_error(fault: str, line: int, text: str, field: int = 0, expected: int = 0) -> RowFileError:
     """Return the error for an entire row. `field` counts the fields before the fault, and `expected` the named ones."""
     why, more = _row_cause(fault, field, text, expected)
     return RowFileError(why, line=line, **more)
+
+
+def undecoded_error(escaped: str, encoding: str, line: int) -> RowFileError:
+    """Return the error for a row with invalid bytes, which are given as surrogate escapes."""
+    shown = escaped[:_SHOWN].encode(errors="surrogateescape")
+    return RowFileError(
+        f"{shown!r} is not {encoding.upper()}, although the text before it is", line=line, option="encoding",
+        advice="save the file as UTF-8, or set the option encoding if the entire file has another encoding")
 
 
 def _row_cause(fault: str, field: int, text: str, expected: int) -> _Cause:
@@ -165,10 +172,8 @@ def _row_cause(fault: str, field: int, text: str, expected: int) -> _Cause:
         return "the file ends in the middle of this row: it is truncated", {}
     if fault == "long row":
         return f"the row has more than {ROW_BYTES_MAX // MIB} MiB", {}
-    if fault == "not utf-8":
-        return (f"{text} is not UTF-8, although the text before it is",
-                {"advice": "save the file as UTF-8, or set the option encoding if the entire file has another "
-                           "encoding"})
+    if fault == "escape":
+        return f"a string has an escape sequence for half of a character: {shown}", {}
     if fault == "no object":
         return f"there is {shown} where an object {{...}} should begin", {}
     if fault == "same key":

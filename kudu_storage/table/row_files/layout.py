@@ -8,14 +8,15 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from kudu_storage._native.row_files import first_rows
 from kudu_storage.errors import Choice, RowFileError
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.row_files.names import LEFT_OUT, ColumnNames, in_order, names_of, plain_name
 from kudu_storage.table.row_files.options import SEPARATORS, ReadOptions
+from kudu_storage.table.row_files.splitters import Dialect
+from kudu_storage.table.row_files.text_source import line_ends
 
 LINES_MAX: Final = 100          # in which the names are looked for
-_SAID: Final = re.compile(rb'"?sep=(.)"?(?:\r\n|\r|\n|$)')
+_SAID: Final = re.compile(r'"?sep=([ -!#-~\t])"?(?:\r\n|\r|\n|$)')
 _VALUE: Final = re.compile(r"[-+]?[\d.,:/ -]*\d[\d.,:/ -]*|true|false", re.IGNORECASE)
 
 
@@ -26,16 +27,14 @@ class Layout:
     Attributes:
         positions: For each field, its column in the schema, or LEFT_OUT.
         titles: For each field, its name in the file; empty without a header.
-        start_bytes: The offset of the first row in the text.
-        skip_blanks: Whether spaces after separators are ignored.
+        start: The offset of the first row in the text.
     """
 
-    separator: str
+    dialect: Dialect
     header_line: int | None
-    start_bytes: int
+    start: int
     titles: tuple[str, ...]
     positions: tuple[int, ...]
-    skip_blanks: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,7 +43,7 @@ class _Line:
 
     separator: str
     number: int
-    end_bytes: int
+    end: int
     fields: tuple[str, ...]
     found: int
 
@@ -58,10 +57,10 @@ class _Line:
         return len(self.fields) > 1 and all(field.startswith(" ") for field in self.fields[1:])
 
 
-def find_layout(text: bytes, schema: Schema, options: ReadOptions) -> Layout:
+def find_layout(text: str, schema: Schema, options: ReadOptions) -> Layout:
     """The layout of a file that begins with `text`. Raises RowFileError, without the file's path."""
     said = _SAID.match(text)
-    separators = (options.separator,) if options.separator else (said[1].decode("latin-1"),) if said else SEPARATORS
+    separators = (options.separator,) if options.separator else (said[1],) if said else SEPARATORS
     above = said.end() if said else 0
     if options.header is False:
         return _without_names(text, above, schema, options, separators)
@@ -69,7 +68,8 @@ def find_layout(text: bytes, schema: Schema, options: ReadOptions) -> Layout:
         raise RowFileError("the option columns gives names in the file's order, which is for files without a header",
                            option="columns", advice="header=False, or columns={'name in the file': 'column'}")
     names = names_of(schema, options)
-    lines = [line for separator in separators for line in _lines(text, above, separator, names)]
+    lines = [line for separator in separators
+             for line in _lines(text, above, Dialect(separator, options.escape), names)]
     if options.header is not None:
         lines = [line for line in lines if line.number == options.header]
     best = max(lines, key=lambda line: (line.found, -line.number, line.filled), default=None)
@@ -77,23 +77,24 @@ def find_layout(text: bytes, schema: Schema, options: ReadOptions) -> Layout:
         raise _no_names(lines, schema, options)
     if options.header is None:
         _check_titles(lines, best)
-    if best.has_blanks:             # they also stand before quotes
-        best = next(line for line in _lines(text, above, best.separator, names, skip_blanks=True)
-                    if line.number == best.number)
-        return _layout(best, names, skip_blanks=True)
-    return _layout(best, names)
+    dialect = Dialect(best.separator, options.escape, skip_blanks=best.has_blanks)      # Blanks also precede quotes.
+    return _layout(next((line for line in _lines(text, above, dialect, names) if line.number == best.number), best),
+                   dialect, names)
 
 
-def _lines(text: bytes, above: int, separator: str, names: ColumnNames, *, skip_blanks: bool = False) -> list[_Line]:
-    lines = []
-    for number, end, raw in first_rows(text[above:], separator.encode(), LINES_MAX, skip_blanks):
-        fields = tuple(field.decode("utf-8", "replace").replace('""', '"') for field in raw)
+def _lines(text: str, at: int, dialect: Dialect, names: ColumnNames) -> list[_Line]:
+    """Split the first rows, up to one whose quotes make no sense."""
+    lines: list[_Line] = []
+    number = 1 + (at > 0)
+    while at < len(text) and len(lines) < LINES_MAX and not (row := dialect.row(text, at)).fault:
+        fields = tuple(map(dialect.text, row.fields))
         found = {names.find(field) for field in fields} - {None, LEFT_OUT}
-        lines.append(_Line(separator, number + (above > 0), end + above, fields, len(found)))
+        lines.append(_Line(dialect.separator, number, row.end, fields, len(found)))
+        at, number = row.end, number + line_ends(text, at, row.end)
     return lines
 
 
-def _layout(line: _Line, names: ColumnNames, *, skip_blanks: bool = False) -> Layout:
+def _layout(line: _Line, dialect: Dialect, names: ColumnNames) -> Layout:
     titles = list(line.fields)
     while len(titles) > 1 and not titles[-1].strip():       # separators at the end of a line make fields without names
         titles.pop()
@@ -108,7 +109,7 @@ def _layout(line: _Line, names: ColumnNames, *, skip_blanks: bool = False) -> La
     missing = names.missing_keys(positions)
     if missing:
         raise names.without_key(missing, "the header", line.number)
-    return Layout(line.separator, line.number, line.end_bytes, tuple(titles), tuple(positions), skip_blanks)
+    return Layout(dialect, line.number, line.end, tuple(titles), tuple(positions))
 
 
 def _unknown(titles: Sequence[str], line: _Line, names: ColumnNames) -> RowFileError:
@@ -161,7 +162,7 @@ def _other_separator(line: _Line, schema: Schema) -> str:
     return found[1] if found else ""
 
 
-def _without_names(text: bytes, above: int, schema: Schema, options: ReadOptions, separators: Sequence[str]) -> Layout:
+def _without_names(text: str, above: int, schema: Schema, options: ReadOptions, separators: Sequence[str]) -> Layout:
     """The separator is the one that gives the first row as many fields as there are columns."""
     columns = options.columns
     if isinstance(columns, Mapping):
@@ -173,14 +174,16 @@ def _without_names(text: bytes, above: int, schema: Schema, options: ReadOptions
     names = ColumnNames(schema)
     counts = {}
     for separator in separators:
-        first = next((line for line in _lines(text, above, separator, names) if line.filled), None)
+        dialect = Dialect(separator, options.escape)
+        first = next((line for line in _lines(text, above, dialect, names) if line.filled), None)
         if first is None:
-            return Layout(separator, None, above, (), tuple(positions))
+            return Layout(dialect, None, above, (), tuple(positions))
         counts[separator] = len(first.fields)
         if columns is None and len(first.fields) == len(unnumbered):
             positions = unnumbered
         if len(first.fields) == len(positions) or len(separators) == 1:
-            return Layout(separator, None, above, (), tuple(positions), first.has_blanks)
+            return Layout(Dialect(separator, options.escape, skip_blanks=first.has_blanks), None, above, (),
+                          tuple(positions))
     most = max(counts, key=lambda separator: counts[separator])
     raise RowFileError(f"the first row has {counts[most]} fields, and {len(positions)} columns were expected",
                        option="columns",

@@ -18,8 +18,8 @@ from kudu_storage.table.row_files.options import ReadOptions
 LEFT_OUT: Final = -1
 _SHOWN: Final = 3
 _BETWEEN_WORDS: Final = re.compile(r"[\s_\-\u200b\ufeff]+")
-# The prefix that our exports put before names that a spreadsheet would evaluate (docs/formats/rows.md).
-_GUARD: Final = re.compile(r"^'(?='*[=+\-@\t\r])")
+# The prefix that our exports put before names and values that a spreadsheet would evaluate (docs/formats/rows.md).
+GUARDED: Final = r"^'('*[=+\-@\t\r])"
 
 
 def plain_name(name: str) -> str:
@@ -57,7 +57,7 @@ class ColumnNames:
 
     def find(self, name: str) -> int | None:
         """Return the column's position, LEFT_OUT, or None if the table has no such column."""
-        name = _GUARD.sub("", name)
+        name = re.sub(GUARDED, r"\1", name)
         if name in self._wanted:
             return self._wanted[name]
         exact = self.schema.find(name)

@@ -1,5 +1,7 @@
 """Options for reading a row file, for whatever cannot be detected from the file. Validated on construction."""
 import codecs
+import datetime
+import re
 import zoneinfo
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
@@ -107,15 +109,14 @@ def _check_words(words: list[Any]) -> None:
                                   advice="the option empty, for empty fields")
 
 
-def zone_named(name: Any) -> zoneinfo.ZoneInfo | int:
-    """Return a system time zone, or the seconds east of UTC for an offset such as "+01:00". Raises InvalidArgument."""
+def zone_named(name: Any) -> datetime.tzinfo:
+    """Return a system time zone, or one for an offset such as "+01:00". Raises InvalidArgument."""
     text(name, "a time zone")
-    sign = {"+": 1, "-": -1}.get(name[:1])
-    hours, _, minutes = name[1:].partition(":")
-    if sign and len(hours) == 2 and hours.isdecimal() and (not minutes or (len(minutes) == 2 and minutes.isdecimal())):
-        return sign * (3600 * int(hours) + 60 * int(minutes or 0))
     try:
-        return 0 if name in ("UTC", "Z") else zoneinfo.ZoneInfo(name)
+        if offset := re.fullmatch(r"([-+])(\d\d):?(\d\d)?", name):
+            sign, hours, minutes = offset.groups("0")
+            return datetime.timezone(datetime.timedelta(hours=int(sign + hours), minutes=int(sign + minutes)))
+        return datetime.UTC if name in ("UTC", "Z") else zoneinfo.ZoneInfo(name)
     except (zoneinfo.ZoneInfoNotFoundError, ValueError, OSError):
         raise InvalidArgument(f"unknown time zone {name!r:.80}",
                               advice="a name such as 'Europe/Berlin', or hours east of UTC such as '+01:00'") from None

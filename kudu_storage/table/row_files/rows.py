@@ -8,6 +8,7 @@ from typing import Final, NamedTuple, cast
 
 from kudu_storage._native.rows import ArrowStream, ColumnBlock
 from kudu_storage.common.arguments import path as checked_path
+from kudu_storage.common.process.extras import import_pyarrow
 from kudu_storage.errors import Choice, InvalidArgument, KuduStorageError, RowFileError, Unsupported, WrongType
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.row_files.arrow_rows import ArrowRowsFile
@@ -52,6 +53,7 @@ class RowsFromFile:
         self._arrow: ArrowRowsFile | None = None
         try:
             chosen = self._format(format)
+            import_pyarrow()
             if chosen in ("parquet", "arrow"):
                 self._arrow = ArrowRowsFile(self._source, table, options)
                 self.form = self._arrow_form(self._arrow, table, chosen)
@@ -91,17 +93,17 @@ class RowsFromFile:
     def _open_text(self, table: Schema, format: Format, options: ReadOptions) -> tuple[TextRowsFile, FileForm]:
         assert isinstance(self._source, FileSource)
         text = TextSource(self._source, options.encoding)
-        if not text.head.strip() and format != "jsonl":         # JSON lines have no header: no rows are no bytes
+        if not text.head[0].strip() and format != "jsonl":         # JSON lines have no header: no rows are no bytes
             raise RowFileError("the file is empty")
         if format == "tsv" and options.header is False and options.separator is None:
             options = replace(options, separator="\t")          # no names tell it
-        layout = None if format == "jsonl" else find_layout(text.head, table, options)
+        layout = None if format == "jsonl" else find_layout(text.head[0], table, options)
         rows = TextRowsFile(text, table, options, layout)
         columns = tuple(ColumnForm(spelling.column.name, spelling.column.type.name, title, "; ".join(spelling.words))
-                        for spelling, title in zip(rows.spellings, rows.titles, strict=True))
+                        for spelling, title in zip(rows.spellings.values(), rows.titles, strict=True))
         return rows, FileForm(
             "jsonl" if layout is None else "csv", self._source.packed, columns, text.encoding, text.has_mark,
-            layout.separator if layout else "", layout.header_line if layout else None, tuple(rows.left_out),
+            layout.dialect.separator if layout else "", layout.header_line if layout else None, tuple(rows.left_out),
             _absent(table, rows.schema))
 
     def _arrow_form(self, rows: ArrowRowsFile, table: Schema, format: Format) -> FileForm:
@@ -214,7 +216,7 @@ def open_rows(path: str | os.PathLike[str], schema: Schema, *, format: Format | 
         RowFileError: The content is unreadable or ambiguous. The error gives the line and the option that decides.
         NotFound: The file does not exist.
         DiskError: The file cannot be read.
-        MissingExtra: The format needs pyarrow, which is not installed.
+        MissingExtra: pyarrow is not installed.
         InvalidArgument: An argument is not valid.
     """
     if format is not None and format not in FORMATS:

@@ -46,7 +46,7 @@ class _Position:
 class Pass:
     """One pass over the file from its start, a MiB at a time. `read_bytes` is the progress in the file as stored."""
 
-    def __init__(self, source: FileSource, place: _Position, stream: _Readable, before: bytes = b"") -> None:
+    def __init__(self, source: FileSource, place: _Position, stream: _Readable, before: bytes | None = None) -> None:
         self._source = source
         self._place = place
         self._stream = stream
@@ -57,10 +57,12 @@ class Pass:
         return self._place.at_bytes
 
     def __iter__(self) -> Iterator[bytes]:
-        if self._before:
-            yield self._before
-        while piece := self._source.read(self._stream, PIECE_BYTES):
+        """The last piece is the only one below a MiB, and may be empty."""
+        piece = self._source.read(self._stream, PIECE_BYTES) if self._before is None else self._before
+        while len(piece) == PIECE_BYTES:
             yield piece
+            piece = self._source.read(self._stream, PIECE_BYTES)
+        yield piece
 
 
 class FileSource:

@@ -1,21 +1,36 @@
 """Inference of each text column's number, date and time format from its values. Pure.
 
-S1  What one row decides holds for the entire column, wherever that row is.
-S2  What no row decides raises an error that names the option to set. Two conventions are assumed: a point followed by
-    three digits is a decimal point, unless other columns of the file have decimal commas; and dates with points have
-    the day first.
+What one row decides holds for the entire column, wherever that row is. What no row decides raises an error that names
+the option to set. Two conventions are assumed: a point followed by three digits is a decimal point, unless other
+columns of the file have decimal commas; and dates with points have the day first.
 """
+import contextlib
 import datetime
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final
 
-from kudu_storage._native.row_files import SIGNS, moment
+lazy from pyarrow import compute
+
 from kudu_storage.errors import Choice, RowFileError
 from kudu_storage.schema.schema import ColumnSchema
+from kudu_storage.table.row_files.cells import Fields, is_among, null_words, without
+from kudu_storage.table.row_files.notation import (
+    BLANKS,
+    GROUP_MARKS,
+    OTHER_MARK,
+    SIGN,
+    Misfit,
+    date_signs,
+    epoch_signs,
+    is_compact_date,
+    moment,
+    unsure_number,
+)
 from kudu_storage.table.row_files.options import ReadOptions
 
-ALL_SIGNS: Final = 0xFFFFFFFF
+_MARK_NAMES: Final = {".": "point", ",": "comma"}
+_DATE_LENGTH_MAX: Final = len("31. 12. 20261")       # One more digit shows that a year is too long.
 _EPOCH: Final = datetime.datetime(1970, 1, 1)
 # Signs that leave an ambiguity, and those that resolve it.
 _QUESTIONS: Final = ((("point unsure", "comma unsure"), ("point", "comma")),
@@ -36,9 +51,7 @@ class Seen:
 
 @dataclass(slots=True)
 class Spelling:
-    """The evidence seen in a column, by sign name, and its conclusions: arguments for TextRows.plan(), and a
-    description.
-    """
+    """The evidence seen in a column, by sign name, and its conclusions: values of ReadOptions, and a description."""
 
     column: ColumnSchema
     seen: dict[str, Seen] = field(default_factory=dict)
@@ -46,25 +59,63 @@ class Spelling:
     words: list[str] = field(default_factory=list)
 
     @property
-    def known(self) -> int:
-        """The signs that are no longer of interest, as bits."""
-        if self.column.type.is_binary or self.column.type.name == "BOOL":
-            return ALL_SIGNS
-        return sum(SIGNS[name] for name in self.seen) | SIGNS["value"]
-
-    @property
     def is_open(self) -> bool:
         """Whether later rows may resolve an ambiguity that earlier ones left."""
         return any(any(sign in self.seen for sign in questions) and not any(sign in self.seen for sign in deciding)
                    for questions, deciding in _QUESTIONS)
 
-    def add(self, signs: int, line: int, text: bytes) -> None:
-        for name, bit in SIGNS.items():
-            if signs & bit:
-                self.seen.setdefault(name, Seen(line, text.decode("utf-8", "replace").strip()))
+    def weigh(self, fields: Fields, lines: Callable[[], Sequence[int]], options: ReadOptions) -> None:
+        """Keep the first value that shows each sign. `lines` returns the line of each row."""
+        if self.column.type.is_binary or self.column.type.name == "BOOL":
+            return
+        for sign, row in self._signs(fields, options):
+            if row >= 0 and sign not in self.seen:
+                self.seen[sign] = Seen(lines()[row], fields.text(row).strip(BLANKS))
+
+    def _signs(self, fields: Fields, options: ReadOptions) -> Iterator[tuple[str, int]]:
+        """Yield signs with the first row that shows each, or -1."""
+        texts, words = compute.utf8_trim(fields.texts, BLANKS), null_words(self.column, options)
+        is_word = is_among(texts, words)
+        yield from (("null word", _first(is_word)), ("quoted empty", _first(is_among(fields.texts, [""]))))
+        texts = without(is_word, texts)
+        if self.column.type.name not in ("DATE", "UNIXTIME_MICROS"):
+            yield from mark_signs(texts)
+            return
+        dates = without(compute.match_substring_regex(texts, r"^\d{3}"), texts)
+        yield from _distinct_signs(compute.utf8_slice_codeunits(dates, 0, _DATE_LENGTH_MAX), date_signs)
+        if fields.literals is not None and self.column.type.name != "DATE" and not options.epoch \
+                and "micros" not in self.seen:
+            def signs_of(text: str) -> set[str]:
+                is_date = options.dates == "ymd" and is_compact_date(text)
+                return epoch_signs(text) if text[-1].isdigit() and text not in words and not is_date else set()
+
+            yield from _distinct_signs(fields.literals, signs_of)
 
 
-def decide(spellings: Sequence[Spelling], options: ReadOptions) -> None:
+def _first(mask: Any) -> int:
+    return int(compute.index(mask, True).as_py()) if mask.true_count else -1
+
+
+def mark_signs(texts: Any) -> Iterator[tuple[str, int]]:
+    """12.5, 1,234.5 and 1,234,567 prove the decimal point, while 1.234 leaves it unsure. So it is for the comma."""
+    if not compute.match_substring_regex(texts, "[.,]").true_count:
+        return
+    for mark, other in OTHER_MARK.items():
+        is_unsure = compute.match_substring_regex(texts, unsure_number(mark))
+        fits = compute.match_substring_regex(texts, rf"^{SIGN}(\d[\d{GROUP_MARKS}{other}]*[{mark}]\d*|[{mark}]\d+"
+                                                    rf"|\d+([{other}]\d+){{2,}})([eE][-+]?\d+)?$")
+        yield f"{_MARK_NAMES[mark]} unsure", _first(is_unsure)
+        yield _MARK_NAMES[mark], _first(compute.and_not(fits, is_unsure))
+
+
+def _distinct_signs(texts: Any, signs_of: Callable[[str], set[str]]) -> Iterator[tuple[str, int]]:
+    firsts: dict[str, str] = {}
+    for text in texts.drop_null().unique().to_pylist():
+        firsts = dict.fromkeys(signs_of(text), text) | firsts
+    return ((sign, compute.index(texts, text).as_py()) for sign, text in firsts.items())
+
+
+def decide(spellings: Collection[Spelling], options: ReadOptions) -> None:
     """Derive plans from the evidence of all columns. Raises RowFileError, without the file's path, for what no row
     decides.
     """
@@ -72,9 +123,9 @@ def decide(spellings: Sequence[Spelling], options: ReadOptions) -> None:
         spelling.words.clear()
         if "comma" in spelling.seen or "comma unsure" in spelling.seen or "point" in spelling.seen:
             _decide_mark(spelling, options, None)
-    comma = next((other for other in spellings if other.plan.get("decimal_mark") == ","), None)
+    comma = next((other for other in spellings if other.plan.get("decimal") == ","), None)
     for spelling in spellings:
-        if "point unsure" in spelling.seen and "decimal_mark" not in spelling.plan:
+        if "point unsure" in spelling.seen and "decimal" not in spelling.plan:
             _decide_mark(spelling, options, comma)
         _decide_order(spelling, options)
         _decide_epoch(spelling, options)
@@ -105,7 +156,7 @@ def _decide_mark(spelling: Spelling, options: ReadOptions, comma: Spelling | Non
         raise _contradiction(spelling, seen["point"], seen["comma"], "numbers")
     elif "point" in seen or "comma" in seen:
         mark = "." if "point" in seen else ","
-        _set_mark(spelling, mark, f"by {seen['point' if mark == '.' else 'comma']}")
+        _set_mark(spelling, mark, f"by {seen[_MARK_NAMES[mark]]}")
     elif "comma unsure" in seen or comma is not None:
         doubt = seen.get("comma unsure") or seen["point unsure"]
         raise _question(spelling, doubt, "decimal",
@@ -116,12 +167,12 @@ def _decide_mark(spelling: Spelling, options: ReadOptions, comma: Spelling | Non
 
 def _plainly(number: str, mark: str) -> str:
     """Remove a number's thousands separators, and make its decimal mark a point."""
-    return number.replace(",.".replace(mark, ""), "").replace(mark, ".")
+    return number.replace(OTHER_MARK[mark], "").replace(mark, ".")
 
 
 def _set_mark(spelling: Spelling, mark: str, why: str) -> None:
-    spelling.plan["decimal_mark"] = mark
-    spelling.words.append(f"decimal {'point' if mark == '.' else 'comma'}, {why}")
+    spelling.plan["decimal"] = mark
+    spelling.words.append(f"decimal {_MARK_NAMES[mark]}, {why}")
 
 
 def _decide_order(spelling: Spelling, options: ReadOptions) -> None:
@@ -139,20 +190,19 @@ def _decide_order(spelling: Spelling, options: ReadOptions) -> None:
         _set_order(spelling, "dmy" if is_day else "mdy", f"by {seen['day first' if is_day else 'month first']}")
     elif "order unsure" in seen:
         doubt = seen["order unsure"]
-        raise _question(spelling, doubt, "dates", *_possible_days(doubt.text, options.century or 0))
+        raise _question(spelling, doubt, "dates", *_possible_days(doubt.text, options.century))
     elif "dots unsure" in seen:
         _set_order(spelling, "dmy", f"by custom, as in {seen['dots unsure']}")
 
 
-def _possible_days(text: str, century: int) -> Iterator[Choice]:
+def _possible_days(text: str, century: int | None) -> Iterator[Choice]:
     for order in ("dmy", "mdy", "ymd"):
-        found = moment(text.encode(), order, century)
-        if not isinstance(found, str):
-            yield Choice(order, f"that is {(_EPOCH + datetime.timedelta(days=found[0])).date().isoformat()}")
+        with contextlib.suppress(Misfit):
+            yield Choice(order, f"that is {moment(text, order, century).date().isoformat()}")
 
 
 def _set_order(spelling: Spelling, order: str, why: str) -> None:
-    spelling.plan["date_order"] = order
+    spelling.plan["dates"] = order
     spelling.words.append(f"{'day' if order == 'dmy' else 'month'} first, {why}")
 
 
@@ -162,7 +212,7 @@ def _decide_epoch(spelling: Spelling, options: ReadOptions) -> None:
         return
     if "micros" not in seen:
         doubt = seen["epoch unsure"]
-        if doubt.text[:2] in ("19", "20") and not isinstance(moment(doubt.text.encode(), "ymd", 0), str):
+        if is_compact_date(doubt.text):
             raise _refusal(spelling, doubt.line, f"{doubt.text!r} may be a date or a Unix timestamp (for a timestamp, "
                            "set the option epoch to its unit)",
                            option="dates", choices=[Choice("ymd", "it is a date")])
@@ -176,38 +226,11 @@ def epochs_of(number: str, *, midnights: bool = False) -> list[Choice]:
     choices = []
     for unit, per_second in (("s", 1), ("ms", 10**3), ("us", 10**6), ("ns", 10**9)):
         try:
-            moment = _EPOCH + datetime.timedelta(seconds=float(number) / per_second)
+            time = _EPOCH + datetime.timedelta(seconds=float(number) / per_second)
         except (OverflowError, ValueError):
             continue
         if not midnights:
-            choices.append(Choice(unit, f"that is {moment:%Y-%m-%dT%H:%M:%S}"))
-        elif moment.time() == datetime.time():
-            choices.append(Choice(unit, f"that is {moment.date().isoformat()}"))
+            choices.append(Choice(unit, f"that is {time:%Y-%m-%dT%H:%M:%S}"))
+        elif time.time() == datetime.time():
+            choices.append(Choice(unit, f"that is {time.date().isoformat()}"))
     return choices
-
-
-def basic_plan(column: ColumnSchema, options: ReadOptions, *, is_json: bool,
-               zone: Sequence[tuple[int, int, str]]) -> Mapping[str, Any]:
-    """Return the parsing settings for a column that are known before any row is read."""
-    is_text = column.type.is_binary
-    nulls = [word.encode() for word in options.null or ()]
-    if not is_text:
-        nulls += _NULL_WORDS if column.type.name in ("FLOAT", "DOUBLE") else [*_NULL_WORDS, *_NOT_A_VALUE]
-    plan: dict[str, Any] = {"nulls": nulls, "quoted_empty_is_null": options.empty == "null", "zone": zone,
-                            "backslash": options.escape is not None}
-    if is_json or options.empty == "null" or (options.empty is None and column.nullable):
-        plan["empty"] = "null"
-    else:
-        plan["empty"] = "missing" if column.is_key and options.empty is None else "text"
-    if is_text:
-        plan |= {"guarded": not (is_json or options.raw_text), "binary": options.binary}
-    for name, value in (("decimal_mark", options.decimal), ("date_order", options.dates), ("century", options.century),
-                        ("epoch", options.epoch)):
-        if value is not None:
-            plan[name] = value
-    return plan
-
-
-# Words that stand for NULL where they cannot be text. In columns of real numbers NaN is a number.
-_NULL_WORDS: Final = [b"NULL", b"null", b"Null", b"\\N", b"NA", b"N/A", b"n/a", b"#N/A", b"None", b"none"]
-_NOT_A_VALUE: Final = [b"NaN", b"nan", b"NaT"]

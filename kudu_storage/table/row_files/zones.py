@@ -1,74 +1,58 @@
-"""A time zone's local time, as intervals with a constant offset from UTC. Pure.
+"""Converts Arrow timestamps from a time zone's local time to UTC. Needs pyarrow.
 
-Setting clocks forward skips some local times, and setting them back repeats some. Those are intervals of their own.
-The intervals reach to CYCLE_END_S. A later time has the offset of the time whole cycles of the calendar before it.
+pyarrow's own assume_timezone() knows only the changes that a zone's file lists, which end in 2037 at the latest.
 """
 import datetime
-import zoneinfo
-from collections.abc import Iterator
-from functools import cache
-from itertools import chain, pairwise
-from typing import Final, Literal, NamedTuple
+from functools import lru_cache
+from typing import Any, Final
 
-from kudu_storage._native.row_files import CYCLE_END_S, CYCLE_S
+lazy import pyarrow
+lazy from pyarrow import compute
+
+from kudu_storage.schema.arrow_types import PER_SECOND
+from kudu_storage.schema.cell_rules import DAYS
 from kudu_storage.schema.plain_values import is_local_time_utc
 from kudu_storage.table.row_files.options import zone_named
 
 _DAY_S: Final = 86_400
-# The start of 1840. The time zone database has no change before it.
-_FIRST_S: Final = -47_482 * _DAY_S
-# Clocks were never changed and changed back within so short a time. In the cycle, they change only with the seasons.
-_STEP_S: Final = 3 * _DAY_S
-_CYCLE_STEP_S: Final = 30 * _DAY_S
-_LONG_AGO: Final = -1 << 62
+_EPOCH: Final = datetime.datetime(1970, 1, 1)
 
 
-class ZoneInterval(NamedTuple):
-    """An interval that starts at this local time, in seconds since 1970 as the local clocks show it."""
+def to_utc(times: Any, name: str | None) -> tuple[Any, dict[int, str]]:
+    """Return the times in UTC, and by row the faults of those that name no single instant.
 
-    first_s: int
-    offset_s: int
-    kind: Literal["", "skipped", "twice", "no zone"]
-
-
-def local_time(name: str | None) -> tuple[ZoneInterval, ...]:
-    """Return a zone's intervals, or none for UTC. Without a name, only a machine in UTC knows what a time means."""
+    Without the name of a zone, only a machine in UTC knows what a time means.
+    """
     if name is None:
-        return () if is_local_time_utc() else (ZoneInterval(_LONG_AGO, 0, "no zone"),)
-    return _intervals(name)
+        rows = () if is_local_time_utc() else compute.indices_nonzero(times.is_valid()).to_pylist()
+        return times, dict.fromkeys(rows, "no zone")
+    if (zone := zone_named(name)) == datetime.UTC:
+        return times, {}
+    days = _seconds(times, "day").dictionary_encode()
+    offsets_s = pyarrow.array([_offset_of_day(zone, first_s) for first_s in days.dictionary.to_pylist()],
+                              pyarrow.int64()).take(days.indices)
+    is_changing = compute.and_(times.is_valid(), offsets_s.is_null())
+    pairs = [_offsets(zone, second) for second in _seconds(times.filter(is_changing), "second").to_pylist()]
+    faults = {row: "skipped" if before < after else "twice" for row, (before, after)
+              in zip(compute.indices_nonzero(is_changing).to_pylist(), pairs, strict=True) if before != after}
+    offsets_s = compute.replace_with_mask(offsets_s, is_changing, pyarrow.array([pair[0] for pair in pairs], "int64"))
+    ticks = compute.subtract_checked(times.view("int64"), compute.multiply(offsets_s, PER_SECOND[times.type.unit[0]]))
+    return ticks.view(times.type), faults
 
 
-@cache
-def _intervals(name: str) -> tuple[ZoneInterval, ...]:
-    zone = zone_named(name)
-    if isinstance(zone, int):
-        return (ZoneInterval(_LONG_AGO, zone, ""),) if zone else ()
-    before = _offset(zone, _FIRST_S)
-    pieces = [ZoneInterval(_LONG_AGO, before, "")]
-    for change_s, after in _changes(zone):
-        first, end = sorted((change_s + before, change_s + after))
-        pieces += [ZoneInterval(first, 0, "skipped" if after > before else "twice"), ZoneInterval(end, after, "")]
-        before = after
-    return tuple(pieces)
+def _seconds(times: Any, unit: str) -> Any:
+    return compute.floor_temporal(times, unit=unit).cast("timestamp[s]").view("int64")
 
 
-def _offset(zone: zoneinfo.ZoneInfo, moment_s: int) -> int:
-    offset = datetime.datetime.fromtimestamp(moment_s, zone).utcoffset()
-    assert offset is not None
-    return int(offset.total_seconds())
+@lru_cache(maxsize=1 << 15)
+def _offset_of_day(zone: datetime.tzinfo, first_s: int) -> int | None:
+    """Return the offset of an entire local day, or None if the clocks are changed on it."""
+    offsets = {*_offsets(zone, first_s), *_offsets(zone, first_s + _DAY_S - 1)}
+    return offsets.pop() if len(offsets) == 1 else None
 
 
-def _changes(zone: zoneinfo.ZoneInfo) -> Iterator[tuple[int, int]]:
-    """The seconds since 1970 at which clocks were changed, and how far they were from UTC then."""
-    offset, cycle_first_s = _offset(zone, _FIRST_S), CYCLE_END_S - CYCLE_S
-    for low, high in pairwise(chain(range(_FIRST_S, cycle_first_s, _STEP_S),
-                                    range(cycle_first_s, CYCLE_END_S + 2 * _CYCLE_STEP_S, _CYCLE_STEP_S))):
-        if (changed := _offset(zone, high)) != offset:
-            while high - low > 1:
-                middle = (low + high) // 2
-                if _offset(zone, middle) == offset:
-                    low = middle
-                else:
-                    high = middle
-            yield high, changed
-            offset = changed
+def _offsets(zone: datetime.tzinfo, local_s: int) -> tuple[int, ...]:
+    """Return the seconds east of UTC before and after a change of the clocks at a local time."""
+    time = _EPOCH + datetime.timedelta(seconds=max(DAYS.start * _DAY_S, min(local_s, DAYS.stop * _DAY_S - 1)))
+    offsets = (zone.utcoffset(time.replace(fold=fold)) or datetime.timedelta() for fold in (0, 1))
+    return tuple(int(offset.total_seconds()) for offset in offsets)

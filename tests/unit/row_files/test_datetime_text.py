@@ -7,20 +7,17 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kudu_storage._native.row_files import date_signs, moment
-
-EPOCH = datetime.datetime(1970, 1, 1)
-DAY = datetime.timedelta(days=1)
-SECOND = datetime.timedelta(seconds=1)
+from kudu_storage.table.row_files.notation import Misfit, date_signs, moment
 
 
-def when(text: str, order: str = "", century: int = 0) -> tuple[str, int | None] | str:
+def when(text: str, order: str = "", century: int | None = None) -> tuple[str, float | None] | str:
     """ISO 8601 as the text shows it, and the zone's offset."""
-    found = moment(text.encode(), order, century)
-    if isinstance(found, str):
-        return found
-    days, micros, offset = found
-    return (EPOCH + days * DAY + datetime.timedelta(microseconds=micros)).isoformat(), offset
+    try:
+        found = moment(text, order or None, century)
+    except Misfit as misfit:
+        return str(misfit)
+    offset = found.utcoffset()
+    return found.replace(tzinfo=None).isoformat(), None if offset is None else offset.total_seconds()
 
 
 @pytest.mark.parametrize(("text", "order", "shown"), [
@@ -29,6 +26,7 @@ def when(text: str, order: str = "", century: int = 0) -> tuple[str, int | None]
     ("2026. 1. 5.", "", "2026-01-05T00:00:00"), ("20261231", "", "2026-12-31T00:00:00"),
     ("31.12.2026", "dmy", "2026-12-31T00:00:00"),
     ("12/31/2026", "mdy", "2026-12-31T00:00:00"), ("1-2-2026", "dmy", "2026-02-01T00:00:00"),
+    ("5/5/2026", "", "2026-05-05T00:00:00"),
     ("31-Jan-2026", "", "2026-01-31T00:00:00"), ("31 January 2026", "mdy", "2026-01-31T00:00:00"),
     ("Sept. 5, 2026", "", "2026-09-05T00:00:00"),
     ("2026-12-31 23:59", "", "2026-12-31T23:59:00"), ("2026-12-31T23:59:59.5", "", "2026-12-31T23:59:59.500000"),
@@ -47,12 +45,12 @@ def test_time_zone_offsets_are_parsed(zone: str, seconds: int) -> None:
 
 
 @pytest.mark.parametrize(("text", "why"), [
-    ("", "none"), ("hello", "none"), ("46022", "none"), ("2026-12-31x", "none"), ("2026-12-31T", "none"),
-    ("31.12.2026", "undecided"),
-    ("31/12-2026", "none"), ("12:30", "none"), ("2026-02-29", "calendar"), ("2026-13-01", "calendar"),
+    ("", "other"), ("hello", "other"), ("46022", "other"), ("2026-12-31x", "other"), ("2026-12-31T", "other"),
+    ("31.12.2026", "order"),
+    ("31/12-2026", "other"), ("12:30", "other"), ("2026-02-29", "calendar"), ("2026-13-01", "calendar"),
     ("0000-01-01", "calendar"),
     ("2026-12-31T24:00:00", "calendar"), ("2026-12-31 13:00 PM", "calendar"), ("2026-12-31T23:59:59.1234567", "fine"),
-    ("31 Dec 26", "short year"), ("2026-12-31T23:59:59+25:00", "none"), ("5 Foo 2026", "none")])
+    ("31 Dec 26", "short year"), ("2026-12-31T23:59:59+25:00", "other"), ("5 Foo 2026", "other")])
 def test_invalid_or_ambiguous_times_are_not_parsed(text: str, why: str) -> None:
     assert when(text) == why
 
@@ -63,20 +61,18 @@ def test_two_digit_years_use_the_given_century() -> None:
     assert when("12/31/1949", "mdy", 1950) == ("1949-12-31T00:00:00", None)
 
 
-@pytest.mark.parametrize(("text", "sign"), [
-    ("31/12/2026", 16), ("12-31-2026", 32), ("01/02/2026", 64), ("01.02.2026", 128), ("5/5/2026", 0),
-    ("31/12/26", 256 + 64), ("31.12.26", 256 + 16), ("01.02.26", 256 + 128),
-    ("2026-01-02", 0), ("20260102", 0), ("1 Feb 2026", 0), ("x", 0)])
-def test_a_date_gives_evidence_of_its_field_order(text: str, sign: int) -> None:
-    assert date_signs(text.encode()) == sign
+@pytest.mark.parametrize(("text", "signs"), [
+    ("31/12/2026", {"day first"}), ("12-31-2026", {"month first"}), ("01/02/2026", {"order unsure"}),
+    ("01.02.2026", {"dots unsure"}), ("5/5/2026", set()), ("31/12/26", {"short year", "order unsure"}),
+    ("31.12.26", {"short year", "day first"}), ("01.02.26", {"short year", "dots unsure"}),
+    ("2026-01-02", set()), ("20260102", set()), ("1 Feb 2026", set()), ("x", set())])
+def test_a_date_gives_evidence_of_its_field_order(text: str, signs: set[str]) -> None:
+    assert date_signs(text) == signs
 
 
 @given(st.datetimes(), st.sampled_from(["T", " "]))
 def test_every_timestamp_round_trips(at: datetime.datetime, between: str) -> None:
-    days, rest = divmod(at - EPOCH, DAY)
-    micros = rest // datetime.timedelta(microseconds=1)
     for text in (at.isoformat(between), at.isoformat(between, "microseconds")):
-        assert moment(text.encode()) == (days, micros, None) and moment(f"{text}Z".encode()) == (days, micros, 0)
-    assert moment(f"{at.day}.{at.month}.{at.year:04}".encode(), "dmy") == (days, 0, None)
-    text = f"{at.month:02}/{at.day:02}/{at.year:04} {at.hour}:{at:%M:%S}"
-    assert moment(text.encode(), "mdy") == (days, micros // 10**6 * 10**6, None)
+        assert moment(text) == at and moment(f"{text}Z") == at.replace(tzinfo=datetime.UTC)
+    assert moment(f"{at.day}.{at.month}.{at.year:04}", "dmy") == datetime.datetime(at.year, at.month, at.day)
+    assert moment(f"{at.month:02}/{at.day:02}/{at.year:04} {at.hour}:{at:%M:%S}", "mdy") == at.replace(microsecond=0)

@@ -139,6 +139,7 @@ SAME: dict[str, tuple[str | bytes, str]] = {
                             "rows.csv"),
     "gzip": (gzip.compress(CLEAN.encode()), "rows.csv.gz"),
     "JSON lines": (as_json(), "rows.jsonl"),
+    "JSON with trailing commas": ("[" + as_json().replace("}", ",},") + "]", "rows.json"),
     "a JSON array over several lines": (json.dumps([json.loads(line) for line in as_json().splitlines()], indent=2),
                                         "rows.json"),
 }
@@ -227,7 +228,12 @@ REFUSED: dict[str, tuple[str | bytes, str, str]] = {
     "JSON that was cut": ('{"id":1}\n{"id":2,"na', "rows.jsonl", "line 2: the file ends in the middle of this row"),
     "an object in a column of text": ('{"id":1,"name":{"a":1}}\n', "rows.jsonl",
                                       "is an object or list in JSON, but the column holds strings"),
-    "a number in a column of text": ('{"id":1,"name":5}\n', "rows.jsonl", "'5' is not a string in JSON"),
+    "a truth in a column of text": ('{"id":1,"name":true}\n', "rows.jsonl", "'true' is not a string in JSON"),
+    "NaN in a column of text": ('{"id":1,"name":NaN}\n', "rows.jsonl", "'NaN' is not a string in JSON"),
+    "the same key twice": ('{"id":1,"id":2}\n', "rows.jsonl", "a second value for the same column: 'id'"),
+    "a hexadecimal number": ("id\n0x10\n", "rows.csv", "line 2: column 'id' (INT64): '0x10'"),
+    "UTF-32": ("id\n1\n".encode("utf-32"), "rows.csv", "line 1: the text is not UTF-16-LE; try: encoding="),
+    "half of a UTF-16 character": ("id\n1\n2\n".encode("utf-16")[:-1], "rows.csv", "line 3: the text is not UTF-16-LE"),
     "two values of one column": ('{"id":1,"ID":2}\n', "rows.jsonl", "a second value for the same column: 'ID'"),
     "no key in JSON": ('{"name":"a"}\n', "rows.jsonl", "no object has no column 'id'"),
     "an unknown name in JSON": ('{"id":1,"extra":2}\n', "rows.jsonl",
@@ -286,6 +292,9 @@ def test_the_option_that_an_error_suggests_resolves_it(saved: Callable[..., Path
      {"id": 1, "seen": datetime.datetime(2026, 7, 1, 15, 30, tzinfo=datetime.UTC)}),
     ("id,name,born\n1,NULL,NULL\n", {"null": ["NULL"]}, {"id": 1, "name": None, "born": None}),
     ("id,name,born\n1,NULL,NULL\n", {"null": []}, {"id": 1, "name": "NULL", "born": None}),
+    ('id,name\n1,"NULL"\n', {"null": ["NULL"]}, {"id": 1, "name": "NULL"}),
+    ("id,born\n1,-999\n", {"null": ["-999"]}, {"id": 1, "born": None}),
+    ("id\n1\n".encode("utf-32"), {"encoding": "utf-32"}, {"id": 1}),
     ('id,name\n1,""\n', {"empty": "null"}, {"id": 1, "name": None}),
     ("id,name\n1,\n", {"empty": "text"}, {"id": 1, "name": ""}),
     ('id,name\n1,"a \\"b\\" \\\\"\n', {"escape": "\\"}, {"id": 1, "name": 'a "b" \\'}),
@@ -337,6 +346,19 @@ def test_text_keeps_its_line_ends_blanks_and_quotes(saved: Callable[..., Path]) 
     rows = read(saved('id,name\n1,"a\r\nb"\n2, c \n3,5" pipe\n4,"say ""hi"""\n5,it\'s\n'))
     assert [row["name"] for row in rows] == ["a\r\nb", " c ", '5" pipe', 'say "hi"', "it's"]
     assert refusal(saved('id,name\n1,"a\r\nb"\nx,c\n')).startswith("rows.csv line 4: column 'id'")
+
+
+def test_a_json_number_in_a_text_column_is_stored_as_it_is_written(saved: Callable[..., Path]) -> None:
+    numbers = ["1776", "1.10", "1e3", "-0", "1E+03", "9" * 5000]
+    text = "".join(f'{{"id": 1, "name": {name}}}\n' for name in (*numbers, '"Alien"', "null"))
+    assert [row["name"] for row in read(saved(text, "rows.jsonl"))] == [*numbers, "Alien", None]
+
+
+def test_a_json_row_without_its_end_does_not_take_the_next_with_it(saved: Callable[..., Path]) -> None:
+    path = saved('{"id":1\n{"id":2}\n{"id":3,"name":"a\n{"id":4}\nnone\n{"id":5}\n', "rows.jsonl")
+    with open_rows(path, TABLE, options=ReadOptions(errors_max=3)) as rows:
+        assert [row["id"] for row in rows_of(rows)] == [2, 4, 5]
+        assert [error.line for error in rows.errors] == [1, 3, 5]
 
 
 def test_the_detected_file_format_is_described(saved: Callable[..., Path]) -> None:
@@ -396,5 +418,6 @@ def test_without_pyarrow_the_error_says_what_to_install(saved: Callable[..., Pat
     import sys
 
     monkeypatch.setitem(sys.modules, "pyarrow", None)
-    with pytest.raises(MissingExtra, match=r"pip install 'kudu-storage\[arrow\]'"):
-        open_rows(saved(b"PAR1" + bytes(99), "rows.parquet"), TABLE)
+    for path in (saved(b"PAR1" + bytes(99), "rows.parquet"), saved(CLEAN), saved(as_json(), "rows.jsonl")):
+        with pytest.raises(MissingExtra, match=r"pip install 'kudu-storage\[arrow\]'"):
+            open_rows(path, TABLE)

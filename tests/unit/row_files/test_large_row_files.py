@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
+import pyarrow
 import pytest
 
 import kudu_storage.client as kudu
@@ -66,13 +67,18 @@ def test_a_late_ambiguity_is_resolved_by_later_rows_or_reported(saved: Callable[
         values(rows)
 
 
+def test_dates_that_read_the_same_in_both_orders_decide_nothing(saved: Callable[[str | bytes], Path]) -> None:
+    with open_rows(saved(lines("01/01/2026", "01/02/2026") + "0;01/13/2026\n"), table(("v", kudu.date))) as rows:
+        assert list(map(str, values(rows)[-3:])) == ["2026-01-01", "2026-01-02", "2026-01-13"]
+
+
 @pytest.mark.slow
 def test_a_late_byte_of_another_encoding_names_the_option(saved: Callable[[str | bytes], Path]) -> None:
     path = saved(lines("plain letters", "Müller").encode("cp1252"))
     with open_rows(path, table(("v", kudu.string))) as rows, \
             pytest.raises(RowFileError, match=r"rows\.csv line 100002: .* is not UTF-8.*the option encoding"):
         values(rows)
-    with open_rows(path, table(("v", kudu.string)), encoding="cp1252") as rows:
+    with open_rows(path, table(("v", kudu.string)), options=ReadOptions(encoding="cp1252")) as rows:
         assert values(rows)[-1] == "Müller"
 
 
@@ -135,16 +141,17 @@ def test_a_row_above_the_limit_is_refused_before_the_rest_is_read(start: str, wo
 
 
 def test_memory_does_not_grow_with_the_file(saved: Callable[[str | bytes], Path]) -> None:
-    """Python's own memory; the native reader's is bounded by its window and a block."""
-    path = saved(lines("x" * 100, "y"))
+    """Python and pyarrow hold a few copies of one piece of the file."""
+    path = saved(lines("x" * 400, "y"))
     with open_rows(path, table(("v", kudu.string))) as rows:
+        before = pyarrow.total_allocated_bytes()
         tracemalloc.start()
         try:
-            count = sum(len(block) for block in rows.blocks())
-            peak = tracemalloc.get_traced_memory()[1]
+            counts, held = zip(*((len(block), pyarrow.total_allocated_bytes()) for block in rows.blocks()), strict=True)
+            peak = tracemalloc.get_traced_memory()[1] + max(held) - before
         finally:
             tracemalloc.stop()
-    assert count == FILLING + 1 and path.stat().st_size > 6 << 20 and peak < 4 << 20
+    assert sum(counts) == FILLING + 1 and path.stat().st_size > 36 << 20 and peak < 12 << 20
 
 
 def test_rows_go_into_a_tablet_and_errors_come_out_as_they_are(tmp_path: Path,

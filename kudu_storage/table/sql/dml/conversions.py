@@ -13,7 +13,6 @@ from typing import Any, Final
 
 lazy from pyarrow import compute
 
-from kudu_storage._native.row_files import CELL_FAULTS, parsed_cells
 from kudu_storage._native.rows import OUT_OF_RANGE, converted_cells
 from kudu_storage.common.process.extras import import_duckdb, import_pyarrow
 from kudu_storage.errors import InvalidArgument, WrongType
@@ -24,6 +23,9 @@ from kudu_storage.schema.schema import ColumnSchema
 from kudu_storage.table.sql.dml.uuids import uuid_texts
 from kudu_storage.table.sql.sql_text import literal
 from kudu_storage.table.sql.sql_text.columns import sql_type
+lazy from kudu_storage.table.row_files.cells import arrow_type, faults_at, parsed
+lazy from kudu_storage.table.row_files.notation import BLANKS, unsure_number
+lazy from kudu_storage.table.row_files.options import ReadOptions
 
 _SECONDS_PER_DAY: Final = 86_400
 _EXACT_INTEGER_MAX: Final = 2**53 - 1
@@ -66,12 +68,7 @@ class Converter:
 
     def type_of(self, column: ColumnSchema) -> Any:
         """Return the Arrow type of a column's converted values."""
-        if column.type.is_decimal:
-            return self._arrow.decimal128(column.precision, column.scale)
-        if column.type.name == "UNIXTIME_MICROS":
-            return self._arrow.timestamp("us", "UTC")
-        names = {"VARCHAR": "large_string", "STRING": "large_string", "BINARY": "large_binary", "DATE": "date32"}
-        return self._arrow.type_for_alias(names.get(column.type.name, column.type.name))
+        return arrow_type(column)
 
     def needs_zone(self, column: ColumnSchema, place: int) -> bool:
         """Whether the times at this place of the query's result must have a zone."""
@@ -153,27 +150,29 @@ class Converter:
 
     def _of_texts(self, texts: Any, column: ColumnSchema, needs_zone: bool = False) -> Any:
         values, faults, is_local = self._parsed(texts, column)
-        if self._compute.max(faults).as_py() and (respelled := self._respelled(texts, faults, column)) is not None:
+        if faults and (respelled := self._respelled(texts, faults, column)) is not None:
             values, faults, is_local = self._parsed(respelled, column)
-        if (place := self._compute.index(faults.cast("bool"), True).as_py()) >= 0:
-            reason = _TEXT_REASONS.get(CELL_FAULTS[faults[place].as_py()], "")
+        if faults:
+            place = min(faults)
+            reason = _TEXT_REASONS.get(faults[place], "")
             raise _misfit(column, f"the value {literal(texts[place].as_py()[:80])}{reason}")
-        if needs_zone and self._compute.any(self._compute.and_(       # A date means its midnight.
-                is_local.cast("bool"), self._compute.match_substring(texts, ":"))).as_py():
-            raise without_zone(column.name)
-        if self._zone in UTC_NAMES or not self._compute.max(is_local).as_py():
+        if is_local is None or not is_local.true_count:
             return values
-        return self._compute.if_else(is_local.cast("bool"), self._from_local(values.cast("timestamp[us]")), values)
+        if needs_zone and compute.and_(is_local, compute.match_substring(texts, ":")).true_count:
+            raise without_zone(column.name)         # A date alone means its midnight.
+        if self._zone in UTC_NAMES:
+            return values
+        return compute.if_else(is_local, self._from_local(values.cast("timestamp[us]")), values)
 
-    def _parsed(self, texts: Any, column: ColumnSchema) -> tuple[Any, Any, Any]:
-        _, offsets, data = (b"" if buffer is None else buffer for buffer in texts.buffers())
-        cells, faults, is_local = parsed_cells(bytes(offsets[8 * texts.offset:8 * (texts.offset + len(texts) + 1)]),
-                                               bytes(data), column)
-        target = self.type_of(column)
-        values = self._array("int8" if column.type.name == "BOOL" else target, cells, texts).cast(target)
-        return values, self._flags(faults, texts), self._flags(is_local, texts)
+    def _parsed(self, texts: Any, column: ColumnSchema) -> tuple[Any, dict[int, str], Any]:
+        """The decimal mark is a point, but no file around 1,234 shows what its comma means."""
+        values, faults, is_local = parsed(texts, column, ReadOptions(decimal="."))
+        if self._family(values.type) in ("integer", "decimal", "real"):
+            is_unsure = compute.match_substring_regex(compute.utf8_trim(texts, BLANKS), unsure_number(","))
+            faults |= faults_at(is_unsure, "mark")
+        return values, faults, is_local
 
-    def _respelled(self, texts: Any, faults: Any, column: ColumnSchema) -> Any:
+    def _respelled(self, texts: Any, faults: Collection[int], column: ColumnSchema) -> Any:
         match self._family(self.type_of(column)):
             case "time":
                 pattern, value = _FURTHER_TIMES, f"TRY_CAST(#1 AS TIMESTAMP{'TZ' * (column.type.name != 'DATE')})"
@@ -186,7 +185,8 @@ class Converter:
             case _:
                 return None
         usual = self._evaluated(f"replace({value}::VARCHAR, '-nan', 'nan')", texts).cast(texts.type)
-        applies = self._compute.and_(faults.cast("bool"), self._compute.match_substring_regex(texts, pattern))
+        has_fault = self._arrow.array([row in faults for row in range(len(texts))])
+        applies = self._compute.and_(has_fault, self._compute.match_substring_regex(texts, pattern))
         return self._compute.coalesce(self._compute.if_else(applies, usual, texts), texts)
 
     def _of_times(self, values: Any, column: ColumnSchema) -> Any:
