@@ -1,6 +1,6 @@
 """Warnings that name the line of the program which called the package."""
-import inspect
 import warnings
+lazy import inspect
 
 
 def warn_caller(message: str) -> None:

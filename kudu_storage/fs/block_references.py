@@ -1,15 +1,13 @@
 """Lists the blocks that a superblock references, in the order of Kudu's tools. Pure."""
 from collections.abc import Iterator
-from typing import Any
+from typing import Any, NamedTuple
 
-from kudu_storage.common.structs import struct
 from kudu_storage.fs.blocks.block_ids import NO_BLOCK
 
 COLUMN, REDO, UNDO, BLOOM, ADHOC_INDEX = "column", "redo", "undo", "bloom", "adhoc-index"
 
 
-@struct(frozen=True)
-class BlockReference:
+class BlockReference(NamedTuple):
     """One block of a rowset, and its role."""
 
     rowset_id: int

@@ -15,7 +15,6 @@ from typing import Final
 
 from kudu_storage._native.base import Disk
 from kudu_storage.common.protos import enum_name, enum_number, pb
-from kudu_storage.common.structs import struct
 from kudu_storage.errors import BadFormat, DiskError, InvalidArgument
 from kudu_storage.fs.files.pb_container import as_text, read_single, write_single
 from kudu_storage.fs.files.replacement import replace_file
@@ -35,7 +34,7 @@ class Peer:
     port: int | None = None
 
 
-@struct(frozen=True)
+@dataclass(frozen=True, slots=True)
 class ConsensusMetadata:
     """A replica's persistent Raft state. `message` is the entire ConsensusMetadataPB, and must not be modified."""
 

@@ -1,10 +1,9 @@
 """The `instance` file: which server a directory belongs to. Does blocking I/O."""
 import os
-from typing import Final
+from typing import Final, NamedTuple
 
 from kudu_storage._native.base import Disk
 from kudu_storage.common.protos import pb
-from kudu_storage.common.structs import struct
 from kudu_storage.fs.files.key_providers import WrappedKey
 from kudu_storage.fs.files.pb_container import as_text, container_bytes, read_single, write_single
 from kudu_storage.fs.files.server_keys import wrapped_key_in
@@ -12,8 +11,7 @@ from kudu_storage.fs.files.server_keys import wrapped_key_in
 TYPE: Final = "kudu.InstanceMetadataPB"
 
 
-@struct(frozen=True)
-class Instance:
+class Instance(NamedTuple):
     """Identity of a server's directories."""
 
     uuid: str               # 32 lowercase hexadecimal digits

@@ -4,11 +4,10 @@ needed.
 Does blocking I/O, and writes nothing.
 """
 from collections.abc import Collection
-from dataclasses import field
+from dataclasses import dataclass, field
 from pathlib import Path
 
 from kudu_storage.common.protos import enum_name, pb
-from kudu_storage.common.structs import struct
 from kudu_storage.errors import CorruptionError, KuduStorageError
 from kudu_storage.fs.block_references import live_references, named_block_ids
 from kudu_storage.fs.files.layout import TABLET_META, TabletFiles, superblocks_in
@@ -20,7 +19,7 @@ from kudu_storage.fs.superblock import COPYING, STATES
 _EXAMPLES_MAX = 3
 
 
-@struct()
+@dataclass(slots=True)
 class NamedBlocks:
     """The blocks that all superblocks of a directory reference."""
 

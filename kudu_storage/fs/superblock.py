@@ -1,11 +1,10 @@
 """The superblock of one replica: schema, partition, flushed rowsets and data state. Does blocking I/O."""
 import os
-from dataclasses import field
-from typing import Final
+from dataclasses import dataclass, field
+from typing import Final, NamedTuple
 
 from kudu_storage._native.base import Disk
 from kudu_storage.common.protos import enum_name, pb
-from kudu_storage.common.structs import struct
 from kudu_storage.errors import BadFormat, CorruptionError, Unsupported
 from kudu_storage.fs.files.pb_container import as_text, read_single, write_single
 from kudu_storage.schema.partition import Partition, PartitionSchema, custom_range_bounds
@@ -20,8 +19,7 @@ COPYING: Final = "TABLET_DATA_COPYING"
 NOTHING_DURABLE: Final = -1
 
 
-@struct(frozen=True)
-class RowSetMetadata:
+class RowSetMetadata(NamedTuple):
     """What replay needs to know about one flushed rowset."""
 
     id: int
@@ -29,7 +27,7 @@ class RowSetMetadata:
     live_row_count: int | None
 
 
-@struct(frozen=True)
+@dataclass(frozen=True, slots=True)
 class Superblock:
     """A replica's metadata. `message` is the entire TabletSuperBlockPB, and must not be modified."""
 

@@ -105,7 +105,7 @@ def with_config(found: SettledRows, config: pb.TableExtraConfigPB) -> SettledRow
     config = pb.TableExtraConfigPB.FromString(config.SerializeToString())
     if version_column_name(found.tablet.schema, version_column_id(config)) is None:
         store_version_column_id(config, None)
-    return replace(found, rows=replace(found.rows, extra_config=config))
+    return found._replace(rows=replace(found.rows, extra_config=config))
 
 
 def write_new_tablet(files: TabletFiles, found: SettledRows, out: str | os.PathLike[str], options: ReplayOptions,

@@ -5,11 +5,9 @@ Source: the Arrow C data interface, "Data type description -- format strings".
 import datetime
 import struct
 from collections.abc import Mapping
-from dataclasses import field
+from dataclasses import dataclass, field
 from decimal import Context, Decimal
 from typing import Final
-
-from kudu_storage.common import structs
 
 SIGNED: Final = {"c": 1, "s": 2, "i": 4, "l": 8}            # bytes of a value, by format
 UNSIGNED: Final = {"C": 1, "S": 2, "I": 4, "L": 8}
@@ -33,7 +31,7 @@ STORED_TYPE: Final = "kudu.type"
 _EXTENSION: Final = "ARROW:extension:name"
 
 
-@structs.struct(frozen=True)
+@dataclass(frozen=True, slots=True)
 class ArrowField:
     """A column of an Arrow schema. `format` is that of its values; `indices` is that of a dictionary's indices, or "".
     """

@@ -13,7 +13,6 @@ from itertools import islice
 from typing import Any, Final
 
 from kudu_storage.common.limits import COLUMN_COUNT_MAX
-from kudu_storage.common.structs import struct
 from kudu_storage.errors import BadFormat, Unsupported
 from kudu_storage.schema.cell_text import debug_text
 from kudu_storage.schema.keys import decode_key_cell, encode_key_cell
@@ -43,7 +42,7 @@ def murmur2_64(data: bytes, seed: int = 0) -> int:
     return h ^ h >> 47
 
 
-@struct(frozen=True)
+@dataclass(frozen=True, slots=True)
 class HashDimension:
     """One level of hashing. Columns are positions in the table's schema."""
 
@@ -52,7 +51,7 @@ class HashDimension:
     seed: int = 0
 
 
-@struct(frozen=True)
+@dataclass(frozen=True, slots=True)
 class RangeHashSchema:
     """Hash dimensions that one range has instead of the table's. Bounds are encoded; an empty upper one is open."""
 
@@ -61,7 +60,7 @@ class RangeHashSchema:
     dimensions: tuple[HashDimension, ...]
 
 
-@struct(frozen=True)
+@dataclass(frozen=True, slots=True)
 class Partition:
     """One tablet's share of the key space: bounds [start, end) of partition keys; an empty end is open."""
 

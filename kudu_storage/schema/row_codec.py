@@ -17,11 +17,10 @@ unreadable request raises BadFormat for malformed bytes, or Contradiction for sc
 """
 import struct
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import field
+from dataclasses import dataclass, field
 from enum import IntEnum
 from typing import Final
 
-from kudu_storage.common import structs
 from kudu_storage.errors import BadFormat, Contradiction
 from kudu_storage.schema.cell_text import column_text, debug_text, row_text
 from kudu_storage.schema.columns import ColumnList, ColumnSchema
@@ -67,7 +66,7 @@ _RANGE_OPS: Final = {0: "UNKNOWN", 4: "SPLIT_ROW", 6: "RANGE_LOWER_BOUND", 7: "R
                      8: "EXCLUSIVE_RANGE_LOWER_BOUND", 9: "INCLUSIVE_RANGE_UPPER_BOUND"}
 
 
-@structs.struct(frozen=True)
+@dataclass(frozen=True, slots=True)
 class RowFailure:
     """Why a row was rejected: the name of Kudu's status code, and the message."""
 
@@ -78,7 +77,7 @@ class RowFailure:
         return f"{self.code}: {self.message}"
 
 
-@structs.struct()
+@dataclass(slots=True)
 class RowOperation:
     """One decoded row operation, indexed by the tablet's column positions.
 

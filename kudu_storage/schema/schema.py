@@ -7,10 +7,10 @@ from kudu_storage.errors import InvalidArgument
 from kudu_storage.schema import types
 from kudu_storage.schema.columns import ColumnList
 from kudu_storage.schema.columns import ColumnSchema as ColumnSchema
-from kudu_storage.schema.declarations import position_of_field, without_record
 lazy from kudu_storage.schema.bounds import key_cell_above, least_key_cell
 lazy from kudu_storage.schema.cell_text import column_text, debug_text, type_name
 lazy from kudu_storage.schema.column_view import ColumnView
+lazy from kudu_storage.schema.declarations import position_of_field, without_record
 lazy from kudu_storage.schema.origins import Changes
 lazy from kudu_storage.schema.plain_values import check_nan, is_nan, pandas_row
 lazy from kudu_storage.schema.raw_cells import any_cell_of, cell_of

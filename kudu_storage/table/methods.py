@@ -15,14 +15,9 @@ from kudu_storage.schema.origins import Source
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.atomic_batch import AtomicBatch
-from kudu_storage.table.key_ranges import RangeArguments
-from kudu_storage.table.missing_columns import Columns
 from kudu_storage.table.operations import Record, WriteOperation
 from kudu_storage.table.outcomes import WriteReport
-from kudu_storage.table.predicates import Predicates
 from kudu_storage.table.result import Row, ScanResult, include_columns_of, object_of, polars_frame, row_type
-from kudu_storage.table.row_changes import RowChange
-from kudu_storage.table.row_lists import RowList
 from kudu_storage.table.row_writes import (
     AnyOperation,
     ConfigurableScanner,
@@ -31,6 +26,11 @@ from kudu_storage.table.row_writes import (
     RowRequest,
     TableBase,
 )
+lazy from kudu_storage.table.key_ranges import RangeArguments
+lazy from kudu_storage.table.missing_columns import Columns
+lazy from kudu_storage.table.predicates import Predicates
+lazy from kudu_storage.table.row_changes import RowChange
+lazy from kudu_storage.table.row_lists import RowList
 
 At = int | datetime.datetime | None
 OnError = Literal["raise", "collect"]

@@ -6,10 +6,9 @@
 """
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Literal, NoReturn
+from typing import Any, Literal, NamedTuple, NoReturn
 
 from kudu_storage.common.arguments import values_in
-from kudu_storage.common.structs import struct
 from kudu_storage.errors import BadFormat, InvalidArgument, WrongType
 from kudu_storage.schema.bounds import cell_below
 from kudu_storage.schema.cell_text import type_name
@@ -237,8 +236,7 @@ class Column:
 
 
 # -- what predicates say about keys ------------------------------------------------------------------------------------
-@struct(frozen=True)
-class KeyBounds:
+class KeyBounds(NamedTuple):
     """Only encoded keys in [lower, upper) can match; None leaves a bound open. `rest` has the remaining predicates."""
 
     lower: bytes | None

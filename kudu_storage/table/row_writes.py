@@ -11,7 +11,7 @@ from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.conditions import INCREMENT, increment_record
 from kudu_storage.table.operations import Record, WriteOperation
-from kudu_storage.table.predicates import Predicates
+lazy from kudu_storage.table.predicates import Predicates
 
 # By position: the error of each operation that has failed, and the sums of each increment.
 Outcomes = dict[int, KuduStorageError | dict[str, Any]]

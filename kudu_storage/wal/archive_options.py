@@ -1,10 +1,9 @@
 """Validates the options `archive` and `archive_timeout`. Contacts no store."""
 import os
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Any, Final
 
 from kudu_storage.common import arguments
-from kudu_storage.common.structs import struct
 from kudu_storage.common.times import AGE_MAX_S, duration_seconds
 from kudu_storage.errors import InvalidArgument, WrongType
 from kudu_storage.fs.object_stores.paths import StoreAddress, address_of
@@ -12,7 +11,7 @@ from kudu_storage.fs.object_stores.paths import StoreAddress, address_of
 _TIMEOUT_ADVICE: Final = 'a number of seconds, a timedelta, text such as "60s" or "5min", or None for no bound'
 
 
-@struct(frozen=True)
+@dataclass(frozen=True, slots=True)
 class ArchiveOptions:
     """Where a log is archived, and how soon.
 

@@ -8,13 +8,12 @@ is preallocated and never overwritten. Other corruption before valid entries is 
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from kudu_storage._native.base import crc32c
 from kudu_storage._native.wal import EntryTally
 from kudu_storage.common.limits import MIB
 from kudu_storage.common.opid import MINIMUM_OPID, OpId
-from kudu_storage.common.structs import struct
 from kudu_storage.errors import (
     BadFormat,
     Contradiction,
@@ -90,8 +89,7 @@ def verify_written(path: str, end_offset: int) -> None:
             raise error
 
 
-@struct(frozen=True)
-class Scanned:
+class Scanned(NamedTuple):
     """A scanned segment: its entries, and where they end."""
 
     segment: Segment
@@ -100,8 +98,7 @@ class Scanned:
     is_lossy: bool      # What looks like an entry follows the end.
 
 
-@struct(frozen=True)
-class Found:
+class Found(NamedTuple):
     """The state of a log on disk: its segments by sequence number, the scan of the last, and the facts of the others.
 
     Attributes:

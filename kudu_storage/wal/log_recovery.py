@@ -13,11 +13,9 @@ import struct
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from dataclasses import replace
-from typing import Final
+from typing import Final, NamedTuple
 
 from kudu_storage._native.base import Disk
-from kudu_storage.common import structs
 from kudu_storage.common.disk_errors import disk_errors
 from kudu_storage.common.limits import MIB
 from kudu_storage.common.opid import OpId
@@ -50,8 +48,7 @@ INDEX_MAX: Final = 1 << 62
 _PIECE_BYTES: Final = MIB
 
 
-@structs.struct(frozen=True)
-class Recovered:
+class Recovered(NamedTuple):
     """The position at which a recovered log continues."""
 
     segments: tuple[SegmentFacts, ...]      # without those that a brief survey has skipped
@@ -123,7 +120,7 @@ def begun_behind(begin: OpId | None, path: str, recovered: Recovered) -> Recover
     if begin is not None and recovered.last.index == 0:
         if not 0 <= begin.index < INDEX_MAX - 1:
             raise InvalidArgument(f"a log cannot begin after operation {begin}", path=path)
-        recovered = replace(recovered, last=begin)
+        recovered = recovered._replace(last=begin)
     if recovered.last.index >= INDEX_MAX:
         raise InvalidArgument(f"the log is full: operation {recovered.last} has the highest possible index", path=path)
     return recovered

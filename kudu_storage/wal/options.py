@@ -1,9 +1,9 @@
 """Validates and parses the write options of Log.open(). Opens nothing."""
+from dataclasses import dataclass, fields
 from typing import Final
 
 from kudu_storage.common.limits import MIB
 from kudu_storage.common.sizes import parse_bytes
-from kudu_storage.common.structs import struct
 from kudu_storage.common.times import duration_seconds
 from kudu_storage.errors import InvalidArgument, WrongType
 from kudu_storage.wal.retention import RetentionPolicy
@@ -28,7 +28,7 @@ _INTERVAL_MAX_S: Final = 86_400.0
 _MEMORY_MAX: Final = 1 << 47
 
 
-@struct(frozen=True)
+@dataclass(frozen=True, slots=True)
 class LogOptions:
     """Validated log options. Create them with check_log_options()."""
 
@@ -45,6 +45,11 @@ class LogOptions:
     archive: "(ArchiveOptions | None)" = None
     scrub: "(ScrubOptions | None)" = None
     zero_ahead: bool = True
+
+    def __setstate__(self, state: list[object]) -> None:
+        """The pickles that earlier releases have stored lack the last fields, which get their defaults."""
+        for position, one in enumerate(fields(self)):
+            object.__setattr__(self, one.name, state[position] if position < len(state) else one.default)
 
     @property
     def codec(self) -> int:

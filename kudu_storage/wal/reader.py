@@ -13,13 +13,12 @@ import resource
 import struct
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import contextmanager, suppress
-from dataclasses import field, replace
-from typing import Any, Final, Literal
+from dataclasses import dataclass, field, replace
+from typing import Any, Final, Literal, NamedTuple
 
 lazy from google.protobuf.message import DecodeError, Message
 
 from kudu_storage._native.wal import BatchChunk, EntryTally, SegmentScanner, find_entry_header, read_batch_at
-from kudu_storage.common import structs
 from kudu_storage.common.limits import SEGMENT_HEADER_BYTES_MAX
 from kudu_storage.common.protos import message_class, unknown_fields
 from kudu_storage.errors import (
@@ -58,8 +57,7 @@ _SEQUENCE = re.compile(r"wal-([0-9]{1,18})\Z")
 _REPAIR: Final = "kudu-storage wal repair --out DIR copies what is intact"
 
 
-@structs.struct(frozen=True)
-class SegmentFile:
+class SegmentFile(NamedTuple):
     """A file that Kudu would treat as a segment. `sequence` comes from its name, and is None if that is not a number.
     """
 
@@ -101,7 +99,7 @@ def sequence_of_name(name: str) -> int | None:
     return int(match.group(1)) if match else None
 
 
-@structs.struct()
+@dataclass(slots=True)
 class Segment:
     """An open segment. It owns its descriptor: close it, or use it as a context manager.
 

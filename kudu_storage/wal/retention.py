@@ -15,9 +15,8 @@ import itertools
 from bisect import bisect_right
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Any, Final, Literal
+from typing import Any, Final, Literal, NamedTuple
 
-from kudu_storage.common.structs import struct
 from kudu_storage.common.times import duration_seconds, utc_text
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.wal.anchors import AnchorInfo
@@ -70,8 +69,7 @@ class SegmentFacts:
     is_open: bool = False
 
 
-@struct(frozen=True)
-class ArchiveFacts:
+class ArchiveFacts(NamedTuple):
     """A log's archive. It has the segments up to `last_sequence`, and `error` says why its last attempt failed."""
 
     name: str

@@ -5,10 +5,10 @@ survey.py and offline_log.py check what lies between the files. May not touch: a
 import os
 import time
 from collections.abc import Callable, Generator, Iterator
+from dataclasses import dataclass
 from typing import Final
 
 from kudu_storage._native.wal import BatchChunk, EntryTally
-from kudu_storage.common.structs import struct
 from kudu_storage.errors import BadFormat, BlankSegment, Contradiction, DiskError, KuduStorageError, MissingOperations
 from kudu_storage.wal.reader import Segment, SegmentFile
 from kudu_storage.wal.report import Problem, SegmentReport
@@ -22,7 +22,7 @@ _LOOK_S: Final = 0.005
 ChunkHook = Callable[[BatchChunk], None]
 
 
-@struct(frozen=True)
+@dataclass(frozen=True, slots=True)
 class Batches:
     """Consecutive intact batches of the segment `sequence`: the first `count` of `chunk`."""
 

@@ -3,10 +3,9 @@
 - A zero-filled or torn tail of an unclosed last segment is the normal end of a log, unless it was synced.
 - A problem that implies missing entries stops replay. A problem with the footer alone does not.
 """
-from dataclasses import field
+from dataclasses import dataclass, field
 
 from kudu_storage._native.wal import SegmentScanner
-from kudu_storage.common.structs import struct
 from kudu_storage.errors import BadFormat, DiskError, KuduStorageError
 from kudu_storage.wal.reader import Segment
 from kudu_storage.wal.report import Problem, SegmentStatus
@@ -14,7 +13,7 @@ from kudu_storage.wal.report import Problem, SegmentStatus
 _SAVE = "kudu-storage wal repair --out DIR copies what is intact"
 
 
-@struct()
+@dataclass(slots=True)
 class SegmentEnd:
     """How a segment ends. `offset` is the first byte after the valid entries; `lossy` means that entries may be
     missing.

@@ -1,10 +1,10 @@
 """Builds the header of a new log segment: tablet id, compression codec and schema."""
+from dataclasses import dataclass
 from typing import Final
 
 from kudu_storage.common.limits import SEGMENT_HEADER_BYTES_MAX
 from kudu_storage.common.protos import pb
 from kudu_storage.common.sizes import whole_number
-from kudu_storage.common.structs import struct
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.schema import types
 from kudu_storage.schema.schema import ColumnSchema, Schema
@@ -16,7 +16,7 @@ _SCHEMA_VERSION_MAX: Final = (1 << 32) - 1
 OPAQUE_SCHEMA: Final = Schema((ColumnSchema("index", types.BY_NAME["INT64"], is_key=True, id=10),))
 
 
-@struct(frozen=True)
+@dataclass(frozen=True, slots=True)
 class SegmentHeader:
     """A LogSegmentHeaderPB without its sequence number. `schema` comes from schema_fields()."""
 

@@ -17,13 +17,12 @@ import os
 import stat
 from collections import Counter
 from collections.abc import Collection, Sequence
-from dataclasses import field, replace
+from dataclasses import dataclass, field, replace
 from typing import Final, Literal
 
 from kudu_storage._native.wal import EntryTally
 from kudu_storage.common.limits import MIB
 from kudu_storage.common.shortages import is_shortage
-from kudu_storage.common.structs import struct
 from kudu_storage.errors import (
     BlankSegment,
     Contradiction,
@@ -59,7 +58,7 @@ NEWEST_INSPECTED: Final = 32        # So many closed segments are always inspect
 Verdict = Literal["member", "copy", "foreign", "blank", "unreadable", "leftover"]
 
 
-@struct(eq=False)
+@dataclass(slots=True, eq=False)
 class SurveyedFile:
     """A file with a segment's name.
 
@@ -103,7 +102,7 @@ class SurveyedFile:
             self.segment.close()
 
 
-@struct()
+@dataclass(slots=True)
 class Survey:
     """The files of a log, in log order. It owns their descriptors: close it, or use it as a context manager.
 

@@ -11,9 +11,9 @@ from typing import Final
 from kudu_storage.common.shell import command
 from kudu_storage.fs.files import kinds
 from kudu_storage.fs.files.layout import BACKUPS, WALS, tablet_id_by_path
-from kudu_storage.fs.object_stores.paths import address_prefix
 from kudu_storage.fs.roots import ServerRoots, single_root
 from kudu_storage.wal.manifest import WAY_OUT
+lazy from kudu_storage.fs.object_stores.paths import address_prefix
 lazy from kudu_storage.wal.archive_record import read_record
 
 LOST_ROWSET: Final = "the rows in a rowset with a bad block, unless a log has all operations"

@@ -64,7 +64,7 @@ def test_no_field_of_a_dataclass_runs_a_lazy_import() -> None:
         statements = syntax_of(path).body
         lazy = {bound_name(alias) for node in statements if getattr(node, "is_lazy", False) for alias in node.names}
         classes = [node for node in statements if isinstance(node, ast.ClassDef) and re.search(
-            "dataclass|struct|NamedTuple", " ".join(map(ast.unparse, node.decorator_list + node.bases)))]
+            "dataclass|NamedTuple", " ".join(map(ast.unparse, node.decorator_list + node.bases)))]
         wrong += [f"{name_of(path)}:{field.lineno}" for node in classes
                   for field in node.body if isinstance(field, ast.AnnAssign)
                   if lazy & {*re.findall(r"^'(\w+)", ast.unparse(field.annotation)),

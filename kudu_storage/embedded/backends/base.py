@@ -19,17 +19,17 @@ from kudu_storage.schema.alterer import SchemaAlterer
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.conditions import Condition
-from kudu_storage.table.key_ranges import KeyRanges, RangeArguments
 from kudu_storage.table.methods import At
 from kudu_storage.table.operations import Record, WriteOperation
 from kudu_storage.table.outcomes import WriteReport
 from kudu_storage.table.result import Row, ScanResult
 from kudu_storage.tablet.maintenance.operations import Done
-from kudu_storage.tablet.scans.open_scan import Wanted
-from kudu_storage.tablet.scans.scanner import Scanner, ScanOpener
 from kudu_storage.tablet.writes.leader import AnyLeader
 from kudu_storage.wal.log import Log
 lazy from kudu_storage.table.changes.iterator import ChangeStream
+lazy from kudu_storage.table.key_ranges import KeyRanges, RangeArguments
+lazy from kudu_storage.tablet.scans.open_scan import Wanted
+lazy from kudu_storage.tablet.scans.scanner import Scanner, ScanOpener
 
 _NO_LIMIT: Final = nullcontext()
 

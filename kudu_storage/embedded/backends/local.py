@@ -25,15 +25,15 @@ from kudu_storage.tablet.maintenance.operations import Done, Maintenance
 from kudu_storage.tablet.replica.copy.held_files import FileHolder
 from kudu_storage.tablet.replica.lifecycle.maintained import MaintainedTablet, SchedulerBudget
 from kudu_storage.tablet.scheduler import Scheduler
-from kudu_storage.tablet.writes.arrow_writes import write_arrow
 from kudu_storage.tablet.writes.leader import AnyLeader
 from kudu_storage.tablet.writes.open_sessions import ClosingSessions
 from kudu_storage.tablet.writes.open_transactions import abort_transactions, require_no_transaction
 from kudu_storage.tablet.writes.sole_leader import SoleLeader
-from kudu_storage.tablet.writes.staged_write import StagedWrite
 from kudu_storage.wal.log import Log
 lazy from kudu_storage.embedded.expiry.passes import Expiry
 lazy from kudu_storage.tablet.scrub.tablets import tablet_listing
+lazy from kudu_storage.tablet.writes.arrow_writes import write_arrow
+lazy from kudu_storage.tablet.writes.staged_write import StagedWrite
 lazy from kudu_storage.wal.scrub.store_scrub import start_scrub
 
 

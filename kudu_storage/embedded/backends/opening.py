@@ -31,8 +31,6 @@ from kudu_storage.embedded.backends.options import (
 )
 from kudu_storage.embedded.backends.overdue import run_overdue_maintenance
 from kudu_storage.embedded.backends.recovery import commit_pending, leader_of
-from kudu_storage.embedded.backends.repeated_keys import delete_earlier_rows
-from kudu_storage.embedded.backends.view import ReadOnlyTabletBackend
 from kudu_storage.embedded.backends.which_tablet import choose
 from kudu_storage.embedded.expiry.thread import wait_for_ending
 from kudu_storage.embedded.expiry.ttl import Ttl
@@ -50,7 +48,6 @@ from kudu_storage.fs.tenancy import open_tenant
 from kudu_storage.schema.comparison import check_same, check_version_column
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.conditions import version_column_id, version_column_name
-from kudu_storage.table.evolution import alterations_to_open
 from kudu_storage.tablet.bootstrap.recovered_rows import recover_rows
 from kudu_storage.tablet.bootstrap.rowsets_on_disk import age_of_history
 from kudu_storage.tablet.maintenance.operations import Maintenance
@@ -65,6 +62,9 @@ from kudu_storage.wal.log_files import verdict_of
 from kudu_storage.wal.options import ARCHIVE_TIMEOUT, check_archive
 from kudu_storage.wal.repository_port import repository
 from kudu_storage.wal.way_out import LOST_ROWSET, unplanned_advice
+lazy from kudu_storage.embedded.backends.repeated_keys import delete_earlier_rows
+lazy from kudu_storage.embedded.backends.view import ReadOnlyTabletBackend
+lazy from kudu_storage.table.evolution import alterations_to_open
 
 _log = get_logger(__name__)
 

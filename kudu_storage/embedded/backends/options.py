@@ -1,11 +1,10 @@
 """Validates and parses the options that `Tablet.open()` and `Tablet.create()` have in common. Opens nothing."""
 from collections.abc import Mapping
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Any, Final
 
 from kudu_storage.common.limits import MIB
 from kudu_storage.common.sizes import parse_bytes
-from kudu_storage.common.structs import struct
 from kudu_storage.embedded.expiry.ttl import Ttl
 from kudu_storage.errors import (
     InvalidArgument,
@@ -40,7 +39,7 @@ class _NotGiven:
 DEFAULT: Final[Any] = _NotGiven()
 
 
-@struct(frozen=True)
+@dataclass(frozen=True, slots=True)
 class TabletSettings:
     block_cache_bytes: int = 256 * MIB
     rowset_bytes: int = TARGET_ROWSET_BYTES

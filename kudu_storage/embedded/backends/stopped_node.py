@@ -6,8 +6,6 @@ from kudu_storage._native.stores import BlockCache
 from kudu_storage.common.disk_errors import disk_errors
 from kudu_storage.common.protos import pb
 from kudu_storage.common.shell import command
-from kudu_storage.embedded.backends.catalog_rows import TABLE_ENTRY, catalog_entries, is_live
-from kudu_storage.embedded.backends.view import take_rows
 from kudu_storage.errors import CorruptionError, DirectoryLocked, InvalidArgument, NoSuchBlock, NotFound, Unsupported
 from kudu_storage.fs.files import kinds
 from kudu_storage.fs.files.byte_locks import is_locked
@@ -15,6 +13,8 @@ from kudu_storage.fs.files.layout import CATALOG_TABLET, NODE_MASTER, NODE_TSERV
 from kudu_storage.fs.node_directory import node_roots
 from kudu_storage.fs.roots import ServerRoots, server_roots
 from kudu_storage.fs.superblock import read_superblock
+lazy from kudu_storage.embedded.backends.catalog_rows import TABLE_ENTRY, catalog_entries, is_live
+lazy from kudu_storage.embedded.backends.view import take_rows
 
 
 def check_not_a_node(directory: Path) -> None:

@@ -15,7 +15,6 @@
 import threading
 from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Any, NoReturn
@@ -99,7 +98,7 @@ class FixedRows(TabletRows):
                     ).with_rowsets(tuple(_readable(rowset) for rowset in tablet.rowsets))
         history = tablet.history
         super().__init__(tablet.tablet_id, view, applied=read.newest, applied_index=read.applied.index, is_fixed=True,
-                         history=replace(history, mark=min(history.mark, read.newest + 1)))
+                         history=history._replace(mark=min(history.mark, read.newest + 1)))
         self.table_name, self.table_id = superblock.table_name, superblock.table_id
         self.version_column_id = version_column_id(superblock.message.extra_config)
         self.cache = cache

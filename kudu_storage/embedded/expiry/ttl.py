@@ -6,7 +6,7 @@ from kudu_storage.common.times import AGE_MAX_S, duration_seconds
 from kudu_storage.errors import InvalidArgument, WrongType
 from kudu_storage.schema.declarations import position_of_field
 from kudu_storage.schema.schema import ColumnSchema, Schema
-from kudu_storage.table.predicates import Column, Predicate
+lazy from kudu_storage.table.predicates import Column, Predicate
 
 _AGE_ADVICE: Final = 'a timedelta, a number of seconds, or text such as "90s", "15min", "12h", "30d" or "2w"'
 

@@ -1,6 +1,5 @@
 """Plans the repair of a file system: first its instance files, which every tablet needs, and then each tablet."""
 import contextlib
-import dataclasses
 import os
 from collections.abc import Callable, Iterator
 from functools import partial
@@ -78,7 +77,7 @@ def key_steps(request: Request, kind: FileKind) -> list[Step]:
                               "the given key opens", path=kind.path(root), advice=lost_key_advice(request.roots))
 
     def write(path: str, disk: Disk) -> None:
-        write_instance(path, dataclasses.replace(read_instance(found), format_stamp="repaired"), disk=disk)
+        write_instance(path, read_instance(found)._replace(format_stamp="repaired"), disk=disk)
         if kind is kinds.INSTANCE:      # An archive's file has no server's uuid.
             request.roots.unlock(request.provider)
             write_instance(path, Instance(_uuid_of(request.roots), "repaired", read_wrapped_key(path)), disk=disk)

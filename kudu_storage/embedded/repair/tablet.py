@@ -7,7 +7,6 @@
   The new one has the old one's table id, by which a repair that was killed finds it.
 """
 import contextlib
-import dataclasses
 import os
 from collections.abc import Iterator
 from functools import partial
@@ -248,7 +247,7 @@ class _TabletRepair:
 
     def _rebuilding(self, *, has_blocks: bool) -> Step:
         name = self._superblock.table_name if self._superblock else self._new_name()
-        files = self._files if self._superblock else dataclasses.replace(self._files, superblock_path=None)
+        files = self._files if self._superblock else self._files._replace(superblock_path=None)
 
         def run(disk: Disk) -> str | None:
             if not self._twin_exists():

@@ -1,10 +1,10 @@
 """What an owner offers for one tablet, and how an operation says when it runs."""
 import os
 from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass
 from typing import Any, ClassVar, Self
 
 from kudu_storage._native.tablet import message
-from kudu_storage.common.structs import struct
 from kudu_storage.embedded.shared.connection import Announce, UnixConnection
 from kudu_storage.embedded.shared.messages import ANNOUNCEMENT, FAILURE, encode
 from kudu_storage.errors import InvalidArgument, LogClosed, OutcomeUnknown, RequestWithdrawn, TabletClosed
@@ -15,21 +15,21 @@ from kudu_storage.wal.options import ARCHIVE_TIMEOUT, FSYNC, check_archive
 Arguments = Mapping[str, Any]
 
 
-@struct()
+@dataclass(slots=True)
 class AfterLog:
     """An operation's result that waits for the log. The requests that have arrived meanwhile are started first."""
 
     finish: Callable[[], object]
 
 
-@struct()
+@dataclass(slots=True)
 class Aside:
     """An operation's result that may take long, and is computed in a thread of its own."""
 
     finish: Callable[[], object]
 
 
-@struct()
+@dataclass(slots=True)
 class GuestRequest:
     """A guest's request.
 

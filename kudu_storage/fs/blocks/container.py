@@ -26,11 +26,10 @@ import contextlib
 import errno
 import os
 from collections.abc import Iterable, Iterator
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Any, Final
 
 from kudu_storage._native.base import Disk, StepLock
-from kudu_storage.common.structs import struct
 from kudu_storage.errors import DiskError, InternalError, KuduStorageError
 from kudu_storage.fs.blocks.directories import DataDirectory
 from kudu_storage.fs.blocks.records import TYPE, Extent, FoldedRecords, align_up, compacted
@@ -46,7 +45,7 @@ _STEPS_FREE_MIN: Final = 8      # space is preallocated only on a disk with room
 _CANNOT_PUNCH: Final = frozenset({errno.EOPNOTSUPP, errno.ENOSYS})
 
 
-@struct(eq=False)
+@dataclass(slots=True, eq=False)
 class Container:
     """The state and file operations of one container. Its directory classifies errors as NoSpace or DirectoryFailed."""
 

@@ -17,10 +17,9 @@ import os
 import sys
 import time
 from collections.abc import Iterator
-from dataclasses import field
+from dataclasses import dataclass, field
 
 from kudu_storage._native.base import Disk
-from kudu_storage.common.structs import struct
 from kudu_storage.errors import BadFormat, CorruptionError, DirectoryFailed, KuduStorageError, MissingKey
 from kudu_storage.fs.blocks.container import DATA_SUFFIX, METADATA_SUFFIX, Container
 from kudu_storage.fs.blocks.directories import DataDirectory
@@ -44,7 +43,7 @@ _EXCESS_FRACTION = 0.10
 _DEAD_RECORDS_MAX = 256
 
 
-@struct()
+@dataclass(slots=True)
 class Loaded:
     """One directory's containers, and their part of the report."""
 

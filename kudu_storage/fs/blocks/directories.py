@@ -18,12 +18,11 @@ import os
 import random
 import struct
 from collections.abc import Callable, Iterable, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
 
 from kudu_storage._native.base import Disk, LockFile
-from kudu_storage.common import structs
 from kudu_storage.common.linux import F_OFD_SETLK
 from kudu_storage.common.protos import pb
 from kudu_storage.common.shortages import is_shortage
@@ -62,7 +61,7 @@ _FS_BLOCK_BYTES_MAX: Final = 1 << 30
 _LOCK: Final = struct.pack("@hhqqi4x", fcntl.F_WRLCK, os.SEEK_SET, 0, 0, 0)
 
 
-@structs.struct(eq=False)
+@dataclass(slots=True, eq=False)
 class DataDirectory:
     """One data directory. `failure` is written once, by the thread that sees it first, and read by all."""
 

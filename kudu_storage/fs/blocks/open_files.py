@@ -1,9 +1,9 @@
 """A cache of open data files that readers share, with a limit on the number of idle ones."""
 import os
 from collections import OrderedDict
+from dataclasses import dataclass
 
 from kudu_storage._native.base import finalizer
-from kudu_storage.common.structs import struct
 from kudu_storage.fs.files.encryption import HEADER_BYTES, FileCipher
 from kudu_storage.fs.files.server_keys import DirectoryKey
 
@@ -18,7 +18,7 @@ def open_data_file(path: str, key: DirectoryKey | None) -> tuple[int, FileCipher
         raise
 
 
-@struct()
+@dataclass(slots=True)
 class _OpenFile:
     fd: int
     cipher: FileCipher | None

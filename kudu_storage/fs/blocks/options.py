@@ -1,15 +1,15 @@
 """The settings of a block manager. Pure."""
+from typing import NamedTuple
+
 from kudu_storage.common.limits import (
     BLOCK_BUFFER_BYTES,
     CONTAINER_BYTES_MAX,
     CONTAINER_PREALLOCATE_BYTES,
     CONTAINER_RECORDS_MAX,
 )
-from kudu_storage.common.structs import struct
 
 
-@struct(frozen=True)
-class BlockOptions:
+class BlockOptions(NamedTuple):
     """Settings of the log block manager. The file block manager uses only `idle_files_max`.
 
     Attributes:

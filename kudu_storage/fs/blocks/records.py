@@ -11,13 +11,12 @@ import contextlib
 import re
 import struct
 from collections.abc import Callable, Iterable, Iterator
-from dataclasses import field
-from typing import Any, Final
+from dataclasses import dataclass, field
+from typing import Any, Final, NamedTuple
 
 lazy from google.protobuf.message import DecodeError
 
 from kudu_storage._native.base import crc32c
-from kudu_storage.common import structs
 from kudu_storage.common.limits import PB_RECORD_BYTES_MAX
 from kudu_storage.common.protos import pb
 from kudu_storage.errors import BadChecksum, BadFormat, CorruptionError, Truncated
@@ -31,8 +30,7 @@ _NOT_ZERO: Final = re.compile(rb"[^\0]")
 _U32X2: Final = struct.Struct("<II")
 
 
-@structs.struct(frozen=True)
-class Extent:
+class Extent(NamedTuple):
     """A block's position in its container's data file."""
 
     offset: int
@@ -44,7 +42,7 @@ class Extent:
         return self.offset + self.length
 
 
-@structs.struct()
+@dataclass(slots=True)
 class FoldedRecords:
     """The result of replaying a container's records. End offsets are not aligned yet."""
 

@@ -3,16 +3,15 @@
 Repairable entries say whether they were repaired. Missing blocks, malformed records and corrupt records are fatal. The
 real tool does not report corrupt records; it stops at them.
 """
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Any
 
-from kudu_storage.common.structs import struct
 from kudu_storage.errors import CorruptionError, KuduStorageError
 from kudu_storage.fs.blocks.block_ids import block_name
 lazy from kudu_storage.common.protos.text import debug_string
 
 
-@struct()
+@dataclass(slots=True)
 class OrphanedBlock:
     """A block that no tablet references."""
 
@@ -21,7 +20,7 @@ class OrphanedBlock:
     repaired: bool = False
 
 
-@struct()
+@dataclass(slots=True)
 class ExtraSpace:
     """A full container that occupies more disk space than its live blocks."""
 
@@ -30,7 +29,7 @@ class ExtraSpace:
     repaired: bool = False
 
 
-@struct()
+@dataclass(slots=True)
 class IncompleteContainer:
     """The files of a container that never held a block, or no longer holds any."""
 
@@ -38,7 +37,7 @@ class IncompleteContainer:
     repaired: bool = False
 
 
-@struct()
+@dataclass(slots=True)
 class MalformedRecord:
     """A block record that contradicts its file or other records. `record` is the BlockRecordPB."""
 
@@ -47,7 +46,7 @@ class MalformedRecord:
     repaired: bool = False
 
 
-@struct()
+@dataclass(slots=True)
 class CorruptContainer:
     """A container with unreadable records. Some of its blocks may be missing, and some deletions lost."""
 
@@ -56,7 +55,7 @@ class CorruptContainer:
     repaired: bool = False
 
 
-@struct()
+@dataclass(slots=True)
 class PartialRecord:
     """A torn record at the end of a container's metadata, from `offset` on."""
 
@@ -65,7 +64,7 @@ class PartialRecord:
     repaired: bool = False
 
 
-@struct()
+@dataclass(slots=True)
 class FsReport:
     """Kudu's report of a file system. A list that is None was not checked for."""
 

@@ -16,10 +16,9 @@ import contextlib
 import json
 import os
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from kudu_storage._native.base import Disk, StepLock, crc32c, uninterrupted
-from kudu_storage.common.structs import struct
 from kudu_storage.errors import DiskError, KuduStorageError
 from kudu_storage.fs.blocks.directories import DataDirectory
 from kudu_storage.fs.files import kinds
@@ -30,8 +29,7 @@ FILE_NAME: Final = os.path.basename(kinds.UNFINISHED_BLOCKS.name)
 _REWRITE_BYTES: Final = 1 << 20
 
 
-@struct(frozen=True)
-class Made:
+class Made(NamedTuple):
     """A journaled block: its position, and where its superblock would be."""
 
     container: str

@@ -1,10 +1,9 @@
 """Key providers, which protect a server key with a key that is not in its directories. Opens nothing."""
 import os
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Final, NamedTuple, Protocol
 
 from kudu_storage._native.base import unwrap_key, wrap_key
-from kudu_storage.common.structs import struct
 from kudu_storage.errors import InvalidArgument, WrongType
 
 CLUSTER_KEY_BYTES: Final = 32
@@ -54,7 +53,7 @@ class UnnamedProvider(DefaultProvider):
                               advice=f"{_KEY_SOURCES}; or, for tests, --encryption_key_provider=default")
 
 
-@struct(frozen=True)
+@dataclass(frozen=True, slots=True)
 class ClusterKey:
     """Wraps server keys with the user's own key. AES Key Wrap is authenticated, so it recognizes a wrong one."""
 

@@ -16,9 +16,8 @@ import os
 import re
 from collections.abc import Iterable, Iterator
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
-from kudu_storage.common.structs import struct
 from kudu_storage.errors import DiskError, NotFound
 from kudu_storage.fs.files import kinds
 from kudu_storage.fs.files.presence import is_dir, is_file
@@ -45,8 +44,7 @@ _TABLET_ID: Final = re.compile(r"[0-9a-f]{32}\Z")
 _SEGMENT: Final = re.compile(r"wal-([0-9]+)\Z")
 
 
-@struct(frozen=True)
-class TabletFiles:
+class TabletFiles(NamedTuple):
     """The files of one replica. A missing one is None, except that `wal_dir` is always set."""
 
     tablet_id: str

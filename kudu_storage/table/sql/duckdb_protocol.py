@@ -3,13 +3,13 @@
 DuckDB reads each Python object through a `duckdb._sources.ArrowScanSource`. That class is not public, so it is used
 only if it has the expected shape. Otherwise connections register a pyarrow dataset, which has no row estimate.
 """
-import inspect
 import logging
 import sys
 from abc import ABCMeta
 from collections.abc import Callable
 from functools import cache
 from typing import Any, Final
+lazy import inspect
 
 # The members of an ArrowScanSource that DuckDB uses, with the parameters of its methods.
 PROTOCOL_METHODS: Final = {"rows": ["self"], "accepts": ["self", "predicate"], "stream": ["self", "columns", "filters"]}

@@ -2,11 +2,10 @@
 import time
 from contextlib import suppress
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 from kudu_storage._native.base import interruptible
 from kudu_storage.common.backoff import backoff_s
-from kudu_storage.common.structs import struct
 from kudu_storage.errors import DiskError, NotFound, ViewOutdated
 from kudu_storage.fs.files.layout import TabletFiles
 from kudu_storage.wal.reader import list_segments
@@ -33,8 +32,7 @@ def end_of_log(files: TabletFiles) -> list[FileIdentity | None]:
     return []
 
 
-@struct(frozen=True)
-class FilesVersion:
+class FilesVersion(NamedTuple):
     """Identifies a replica's superblock and log directory. A flush replaces the one, and Kudu's start the other."""
 
     files: TabletFiles

@@ -1,7 +1,6 @@
 """Loads the metadata files that replay needs. Errors in them become problems in the report, not exceptions."""
-from dataclasses import field
+from dataclasses import dataclass, field
 
-from kudu_storage.common.structs import struct
 from kudu_storage.errors import DiskError, KuduStorageError
 from kudu_storage.fs.consensus_metadata import ConsensusMetadata, read_consensus_metadata
 from kudu_storage.fs.files.layout import TabletFiles
@@ -11,7 +10,7 @@ from kudu_storage.tablet.bootstrap.report import ReplayReport
 from kudu_storage.wal.report import Problem
 
 
-@struct()
+@dataclass(slots=True)
 class ReplicaMetadata:
     """A replica's metadata files. Each is None if it is absent or unreadable."""
 

@@ -9,6 +9,7 @@ result.
 """
 from collections.abc import Sequence
 from functools import partial
+from typing import NamedTuple
 
 from kudu_storage._native.stores import MemRowSet
 from kudu_storage._native.tablet import LiveRows, Replayer, RowStores
@@ -17,7 +18,6 @@ from kudu_storage.common.hybrid_time import AHEAD_US_MAX, from_micros
 from kudu_storage.common.limits import PENDING_BYTES_MAX
 from kudu_storage.common.opid import OpId
 from kudu_storage.common.protos import enum_name
-from kudu_storage.common.structs import struct
 from kudu_storage.fs.superblock import Superblock
 from kudu_storage.tablet.bootstrap.log.driver import ReplayDriver
 from kudu_storage.tablet.bootstrap.log.found import FoundLog
@@ -37,8 +37,7 @@ lazy from kudu_storage.tablet.stores.disk_rowset import DiskRowSet
 lazy from kudu_storage.tablet.stores.flushed import note_deaths, store_to_replay
 
 
-@struct(frozen=True)
-class ReadReplica:
+class ReadReplica(NamedTuple):
     """A replica after its log was read. Operations with a COMMIT are applied in order; the others wait.
 
     `rowsets` are the flushed rowsets in the superblock's order, or None if the rows come from the log alone. `live`

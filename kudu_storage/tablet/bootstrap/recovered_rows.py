@@ -3,13 +3,12 @@
 The effects of a crash or power loss are handled as a server handles them. Any other problem is raised.
 """
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import field, replace
+from dataclasses import dataclass, field, replace
 from typing import Final, NamedTuple
 
 from kudu_storage._native.rows import RowLayout
 from kudu_storage._native.stores import BlockCache, MemRowSet
 from kudu_storage.common.opid import OpId
-from kudu_storage.common.structs import struct
 from kudu_storage.errors import InternalError, MissingOperations, Unsupported
 from kudu_storage.fs.blocks import BlockManager
 from kudu_storage.fs.files.layout import TabletFiles
@@ -50,7 +49,7 @@ class PendingOperation(NamedTuple):
     result: bytes | None
 
 
-@struct(frozen=True)
+@dataclass(frozen=True, slots=True)
 class RecoveredRows:
     """Recovered rows that will be written to.
 
@@ -84,8 +83,7 @@ class RecoveredRows:
     spill: "(Spill | None)" = None
 
 
-@struct(frozen=True)
-class RowsToRead:
+class RowsToRead(NamedTuple):
     """Recovered rows that are only read. `applied` and `newest` are their last operation and its timestamp, 0 if there
     is none.
     """
@@ -96,8 +94,7 @@ class RowsToRead:
     report: ReplayReport
 
 
-@struct(frozen=True)
-class SettledRows:
+class SettledRows(NamedTuple):
     """Rows that begin a new tablet: whatever is not applied to them never will be. `tablet` reads `rows`.
 
     `schema` and `schema_version` are those at the end of the replay. The superblock's may be later. `first_timestamp`

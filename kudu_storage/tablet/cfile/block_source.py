@@ -1,13 +1,12 @@
 """The location of a block's bytes: a range of an open file, as block stores provide it."""
-from dataclasses import field
+from dataclasses import dataclass, field
 
 from kudu_storage._native.base import FileCipher
 from kudu_storage._native.stores import BlockCache, CFileReader
-from kudu_storage.common.structs import struct
 lazy from kudu_storage.fs.blocks.manager import ReadableBlock
 
 
-@struct(frozen=True)
+@dataclass(frozen=True, slots=True)
 class BlockSource:
     """`length_bytes` at `offset` of `fd`. `owner` keeps the descriptor open for as long as a reader lives."""
 

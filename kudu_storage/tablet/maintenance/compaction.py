@@ -10,12 +10,12 @@ Inputs are only read. After an error, dropping the transaction leaves everything
 May block on disk. May not touch: the log, the superblock's file.
 """
 from collections.abc import Callable, Iterable, Sequence
+from typing import NamedTuple
 
 from kudu_storage._native.rows import RowLayout, Snapshot
 from kudu_storage._native.stores import BlockCache, CFileReader, DeltaMemStore, DeltaMerge, DeltaStats, FileDeltas
 from kudu_storage._native.tablet import BaseRows, ColumnFold, MissedDeltas, RowSetMerge, RowSetSource
 from kudu_storage.common.protos import pb
-from kudu_storage.common.structs import struct
 from kudu_storage.errors import BadFormat, InvalidArgument
 from kudu_storage.fs.blocks import BlockTransaction
 from kudu_storage.fs.blocks.manager import BlockOpener
@@ -177,8 +177,7 @@ def compact_columns(rowset: RowSetFiles, layout: RowLayout, column_ids: Iterable
 
 
 # -- rowsets -----------------------------------------------------------------------------------------------------------
-@struct(frozen=True)
-class MergeInput:
+class MergeInput(NamedTuple):
     """An input rowset of a merge. `memory` is its DeltaMemStore, if it has one, which may still receive changes."""
 
     files: RowSetFiles

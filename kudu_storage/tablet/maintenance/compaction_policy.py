@@ -13,9 +13,8 @@ subtracted, so here the bounds alone decide.
 import heapq
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
-from typing import Final
+from typing import Final, NamedTuple
 
-from kudu_storage.common.structs import struct
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.tablet.maintenance.rowset_layout import Placed, RowSetFacts, lay_out
 from kudu_storage.tablet.maintenance.work_sizes import WorkSizes
@@ -59,8 +58,7 @@ class CompactionPolicy:
         return max(1, least, rowset.data_bytes // self.unit_bytes)
 
 
-@struct(frozen=True)
-class Compaction:
+class Compaction(NamedTuple):
     """A chosen merge. `value` is approximately the reduction in average rowset height."""
 
     rowset_ids: tuple[int, ...]
@@ -68,15 +66,14 @@ class Compaction:
     read_bytes: int
 
 
-@struct(frozen=True)
-class _Item:
+class _Item(NamedTuple):
     placed: Placed
     units: int
     value: float
     density: float      # value for each unit
 
 
-@struct()
+@dataclass(slots=True)
 class _Best:
     items: tuple[_Item, ...] = ()
     value: float = 0.0

@@ -5,10 +5,8 @@ are large enough relative to the columns that they change, a major compaction fo
 cost reads nothing.
 """
 from collections.abc import Iterable, Mapping, Sequence, Set
-from dataclasses import field
-from typing import Final, Literal
-
-from kudu_storage.common.structs import struct
+from dataclasses import dataclass, field
+from typing import Final, Literal, NamedTuple
 
 # From so many REDO files on, a rowset needs a minor compaction as urgently as anything can (score 1).
 REDO_FILES_MAX: Final = 1000
@@ -20,7 +18,7 @@ GARBAGE_SHARE_MIN: Final = 0.2
 Kind = Literal["minor", "major"]
 
 
-@struct(frozen=True)
+@dataclass(frozen=True, slots=True)
 class DeltaFileFacts:
     """The statistics of one delta file, from its footer."""
 
@@ -33,8 +31,7 @@ class DeltaFileFacts:
     update_counts: Mapping[int, int] = field(default_factory=dict)      # by column id
 
 
-@struct(frozen=True)
-class RowSetDeltas:
+class RowSetDeltas(NamedTuple):
     """One rowset's deltas on disk and the columns they change."""
 
     rowset_id: int
@@ -46,8 +43,7 @@ class RowSetDeltas:
     row_count: int | None = None                    # live and deleted
 
 
-@struct(frozen=True)
-class DeltaCompaction:
+class DeltaCompaction(NamedTuple):
     """A chosen delta compaction. In a minor one, `block_ids` are adjacent REDO files.
 
     In a major one they are all REDO files, and `column_ids` get new base data.

@@ -5,9 +5,8 @@ end, as LogSink.bytes_from() tells them.
 """
 from collections.abc import Iterable
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, NamedTuple
 
-from kudu_storage.common.structs import struct
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.tablet.maintenance.delta_policy import RowSetDeltas
 from kudu_storage.tablet.maintenance.rowset_layout import RowSetFacts
@@ -24,8 +23,7 @@ def delta_store_name(rowset_id: int, dms_id: int) -> str:
     return f"store {rowset_id}/{dms_id}"
 
 
-@struct(frozen=True)
-class AnchorFacts:
+class AnchorFacts(NamedTuple):
     """A log anchor and its owner. `since` is when the anchored operation was written, or when the anchor took it."""
 
     owner: str
@@ -38,8 +36,7 @@ class AnchorFacts:
                 "held_seconds": max(0.0, now - self.since)}
 
 
-@struct(frozen=True)
-class StoreInMemory:
+class StoreInMemory(NamedTuple):
     """A non-empty MemRowSet or DeltaMemStore. Its `anchor` has the store's name."""
 
     memory_bytes: int
@@ -51,8 +48,7 @@ class StoreInMemory:
         return self.anchor.owner
 
 
-@struct(frozen=True)
-class LogFacts:
+class LogFacts(NamedTuple):
     """A tablet's log. `other_anchors` are those that no flush frees: operations in flight, readers, tablet copies."""
 
     bytes: int = 0
@@ -61,8 +57,7 @@ class LogFacts:
     other_anchors: tuple[AnchorFacts, ...] = ()
 
 
-@struct(frozen=True)
-class TabletFacts:
+class TabletFacts(NamedTuple):
     """The statistics of one tablet at one moment.
 
     Attributes:

@@ -11,9 +11,8 @@ Kudu's util/maintenance_manager.cc:
 """
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
-from typing import Final, Literal
+from typing import Final, Literal, NamedTuple
 
-from kudu_storage.common.structs import struct
 from kudu_storage.errors import InvalidArgument
 
 MIB: Final = 1 << 20
@@ -23,8 +22,7 @@ Kind = Literal["log_gc", "flush_memrowset", "flush_deltas", "minor_delta", "majo
 Reason = Literal["log", "memory", "replay", "disk", "gain"]
 
 
-@struct(frozen=True)
-class ScoredOp:
+class ScoredOp(NamedTuple):
     """An operation that could run now."""
 
     kind: Kind
@@ -37,8 +35,7 @@ class ScoredOp:
     low_io: bool = False
 
 
-@struct(frozen=True)
-class OpChoice:
+class OpChoice(NamedTuple):
     candidate: ScoredOp
     reason: Reason
     text: str
@@ -70,8 +67,7 @@ def flush_gain(memory_bytes: int, age_s: float, policy: MaintenancePolicy) -> fl
     return min(1.0, max(age_s / policy.flush_full_gain_after_s, memory_bytes / policy.flush_bytes))
 
 
-@struct(frozen=True)
-class StoreFacts:
+class StoreFacts(NamedTuple):
     """The statistics of a DeltaMemStore."""
 
     name: str

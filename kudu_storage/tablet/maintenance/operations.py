@@ -181,20 +181,20 @@ class Maintenance:
         frozen, layout = view.memory[0], view.layout
         mark = self._rows.move_history_mark()
         snapshot = self._rows.latest()         # includes every insert into `frozen`
-        with self._new_blocks(lambda outputs: replace(outputs, of_memory=None)) as new_blocks, \
+        with self._new_blocks(lambda outputs: outputs._replace(of_memory=None)) as new_blocks, \
                 contextlib.closing(Scratch(self._blocks, self._metadata.data_dirs)) as scratch:
             rewrite = self._begin(new_blocks, lambda transaction: flush_mem_rowset(
                 frozen.rows, layout, snapshot, transaction, self._metadata.take_rowset_id, history_mark=mark,
                 target_bytes=self._target_bytes, sizes=self.work_sizes(), scratch=scratch))
             duplicated_from = self._rows.swap(
-                lambda view: replace(view, outputs=replace(view.outputs, of_memory=rewrite.outputs)))
+                lambda view: replace(view, outputs=view.outputs._replace(of_memory=rewrite.outputs)))
             missed = MissedChanges(frozen.rows, layout, snapshot, duplicated_from, history_mark=mark)
             rewrite.finish(lambda transaction: write_missed(missed, rewrite.written, transaction))
             added = tuple(rowset.message for rowset in rewrite.written)
             self._record(SuperblockChange(add=added, durable_mrs_id=frozen.id), new_blocks, sync_log=True)
         self._install(lambda view: replace(
             view.with_rowsets(rewrite.rowsets()), memory=view.memory[1:],
-            outputs=replace(view.outputs, of_memory=None)))
+            outputs=view.outputs._replace(of_memory=None)))
         self._rows.note_flushed()
         self._count_written(rewrite)
         return Done("flush_memrowset", f"memrowset {frozen.id}", tuple(rowset.id for rowset in rewrite.written))
@@ -445,7 +445,7 @@ class Maintenance:
                                       layout, snapshot, history_mark=mark, scratch=scratch)
         no_outputs = OutputRowSets()
         self.orphans.protect(inputs)
-        with self._new_blocks(lambda outputs: replace(no_outputs, of_memory=outputs.of_memory)) as new_blocks, \
+        with self._new_blocks(lambda outputs: no_outputs._replace(of_memory=outputs.of_memory)) as new_blocks, \
                 contextlib.closing(scratch):
             rewrite = self._begin(new_blocks, lambda transaction: compaction.write(
                 transaction, self._metadata.take_rowset_id, target_bytes=self._target_bytes, sizes=self.work_sizes()))

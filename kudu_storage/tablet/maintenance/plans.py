@@ -10,7 +10,6 @@ from dataclasses import dataclass, replace
 from typing import Any, Final, Literal
 
 from kudu_storage.common.sizes import size_text
-from kudu_storage.common.structs import struct
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.tablet.maintenance.delta_policy import DeltaFileFacts, RowSetDeltas
 from kudu_storage.tablet.maintenance.facts import AnchorFacts, StoreInMemory, TabletFacts
@@ -21,7 +20,7 @@ Bound = Literal["exactly", "at most", "about"]
 _ITEMS_SHOWN: Final = 4         # of a kind, in text
 
 
-@struct(frozen=True)
+@dataclass(frozen=True, slots=True)
 class PlanItem:
     """Something read, written or removed."""
 

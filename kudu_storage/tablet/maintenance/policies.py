@@ -31,9 +31,8 @@ import math
 from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import lru_cache
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
-from kudu_storage.common.structs import struct
 from kudu_storage.tablet.maintenance.compaction_policy import Compaction, CompactionPolicy, pick_rowsets
 from kudu_storage.tablet.maintenance.delta_policy import (
     RowSetDeltas,
@@ -104,8 +103,7 @@ class Action:
                 "column_ids": list(self.column_ids), "reason": self.reason, "text": self.text}
 
 
-@struct(frozen=True)
-class Option:
+class Option(NamedTuple):
     """A possible action, with its scores."""
 
     action: Action
@@ -117,8 +115,7 @@ class Option:
                 "memory_bytes": candidate.memory_bytes, "disk_bytes": candidate.disk_bytes, "gain": candidate.gain}
 
 
-@struct(frozen=True)
-class Withheld:
+class Withheld(NamedTuple):
     """The parts of one tablet that must not be chosen."""
 
     kinds: frozenset[Kind] = frozenset()                            # nothing of these kinds
@@ -177,7 +174,7 @@ def _with_priority(option: Option, priority: int) -> Option:
     factor = PRIORITY_FACTOR ** max(-PRIORITY_MAX, min(PRIORITY_MAX, priority))
     if factor == 1 or not option.candidate.gain:
         return option
-    return Option(option.action, replace(option.candidate, gain=option.candidate.gain * factor))
+    return Option(option.action, option.candidate._replace(gain=option.candidate.gain * factor))
 
 
 def _option(facts: TabletFacts, kind: Kind, target: str, *, rowset_ids: Sequence[int] = (),

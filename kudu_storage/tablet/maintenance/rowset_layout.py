@@ -6,14 +6,12 @@ rowsets that a lookup must consult. The measure is that of Kudu's tablet/rowset_
 """
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import pairwise
-
-from kudu_storage.common.structs import struct
+from typing import NamedTuple
 
 _TAIL_BYTES = 8     # of the keys' parts that differ, as many as make a number
 
 
-@struct(frozen=True)
-class RowSetFacts:
+class RowSetFacts(NamedTuple):
     """What the policies need to know about one flushed rowset."""
 
     id: int
@@ -23,8 +21,7 @@ class RowSetFacts:
     disk_bytes: int         # those, bloom filter and key index
 
 
-@struct(frozen=True)
-class Placed:
+class Placed(NamedTuple):
     """A rowset with its position on the scale from 0 to 1."""
 
     rowset: RowSetFacts
@@ -36,8 +33,7 @@ class Placed:
         return self.high - self.low
 
 
-@struct(frozen=True)
-class RowSetLayout:
+class RowSetLayout(NamedTuple):
     """All rowsets, and their average height, weighted by data."""
 
     placed: tuple[Placed, ...]      # by min key

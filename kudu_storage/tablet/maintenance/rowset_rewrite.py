@@ -10,11 +10,10 @@
 docs/internals/tablet.md explains the order. Does blocking I/O. May not touch: the log, the superblock, the view.
 """
 from collections.abc import Callable, Sequence
-from typing import Any
+from typing import Any, NamedTuple
 
 from kudu_storage._native.stores import BlockCache
 from kudu_storage._native.tablet import RowStore
-from kudu_storage.common.structs import struct
 from kudu_storage.fs.blocks import BlockManager, BlockTransaction
 from kudu_storage.schema.schema import Schema
 from kudu_storage.tablet.maintenance.rowset_writer import WrittenRowSet
@@ -52,8 +51,7 @@ class NewBlocks:
         self._ids = ()
 
 
-@struct(frozen=True)
-class _Finished:
+class _Finished(NamedTuple):
     rowset: FlushedRowSet
     dead: tuple[tuple[int, bytes], ...]     # see live_parts
 

@@ -11,7 +11,7 @@ counts once the transaction is committed and a superblock lists it; kudu_storage
 Python handles batches, never rows. May block on disk. Not thread-safe. May not touch: the log, the superblock.
 """
 from collections.abc import Callable
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Final, Protocol
 
 from kudu_storage._native.rows import ColumnBlock, RowLayout, Snapshot
@@ -19,7 +19,6 @@ from kudu_storage._native.stores import BloomWriter, CFileWriter, DeltaCells, De
 from kudu_storage._native.tablet import FlushScan, StoreSink, append_rows, key_at
 from kudu_storage.common.limits import KIB
 from kudu_storage.common.protos import pb
-from kudu_storage.common.structs import struct
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.fs.blocks import BlockTransaction, WritableBlock
 from kudu_storage.schema.schema import ColumnSchema, Schema
@@ -48,7 +47,7 @@ class MissedFeed(Protocol):
         """Append the changes of the next rowset, which has `row_count` rows."""
 
 
-@struct(frozen=True)
+@dataclass(frozen=True, slots=True)
 class WrittenDeltas:
     """A delta file that was written to a block. `stats` are those of its footer."""
 
@@ -57,7 +56,7 @@ class WrittenDeltas:
     stats: DeltaStats = field(repr=False, compare=False)
 
 
-@struct()
+@dataclass(slots=True)
 class WrittenRowSet:
     """A rowset that was written to blocks. REDO files may be added to `message`, its RowSetDataPB, until it is
     recorded.

@@ -4,10 +4,9 @@ A rowset's writer holds an open block of each column, a dictionary of each strin
 until that is worth a write. A merge also holds a block and a dictionary of each column of each input. So the sizes
 shrink when many columns share little memory, and only then.
 """
-from typing import Final
+from typing import Final, NamedTuple
 
 from kudu_storage.common.limits import BLOCK_BUFFER_BYTES, KIB, MIB
-from kudu_storage.common.structs import struct
 from kudu_storage.schema.schema import Schema
 
 # The sizes for a column that sets no block size. Kudu has 256 KiB for both, but a read of one row must fetch and verify
@@ -22,8 +21,7 @@ _INPUT_BYTES_MIN: Final = 2 * MIB
 _NO_LIMIT: Final = 1 << 62
 
 
-@struct(frozen=True)
-class WorkSizes:
+class WorkSizes(NamedTuple):
     """The sizes for one tablet. `input_count_max` is the most rowsets that a merge reads; 0 means no limit."""
 
     block_bytes: int = _BLOCK_BYTES

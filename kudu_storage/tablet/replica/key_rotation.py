@@ -14,7 +14,6 @@ import contextlib
 import os
 import stat
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
@@ -225,7 +224,7 @@ def _apply_journals(instances: Sequence[Path], disk: Disk) -> None:
 
 
 def _store_key(instance: Path, key: WrappedKey, disk: Disk) -> None:
-    write_instance(instance, replace(read_instance(instance), key=key), disk=disk, mode=_mode_of(instance))
+    write_instance(instance, read_instance(instance)._replace(key=key), disk=disk, mode=_mode_of(instance))
 
 
 def _mode_of(instance: Path) -> int:

@@ -3,11 +3,10 @@
 The view and snapshot are held until close(), and by each ScanReading until it ends, so their files are not deleted.
 """
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import field, replace
+from dataclasses import dataclass, field, replace
 from typing import Protocol
 
 from kudu_storage._native.rows import ColumnBlock, Snapshot
-from kudu_storage.common.structs import struct
 from kudu_storage.errors import InvalidArgument, KuduStorageError
 from kudu_storage.schema.keys import encode_key
 from kudu_storage.table.key_ranges import WantedRange
@@ -25,7 +24,7 @@ from kudu_storage.tablet.stores.view import View
 DELETED_COLUMN = "is_deleted"
 
 
-@struct()
+@dataclass(slots=True)
 class Wanted:
     """What a scan returns: the rows in [lower, upper) and after `after`, and the columns in `names` (None means all).
 

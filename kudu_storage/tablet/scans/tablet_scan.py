@@ -11,9 +11,10 @@
 Does blocking I/O. May not touch: the log, or files except through rowsets.
 """
 from collections.abc import Iterator, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from functools import partial
 from itertools import accumulate, pairwise
+from typing import NamedTuple
 
 from kudu_storage._native.rows import (
     ArrowStream,
@@ -25,7 +26,6 @@ from kudu_storage._native.rows import (
     Snapshot,
 )
 from kudu_storage._native.stores import MemRowSet, RowScan
-from kudu_storage.common.structs import struct
 from kudu_storage.schema.schema import ColumnSchema, Schema, with_deleted_column
 from kudu_storage.table.conditions import column_position
 from kudu_storage.table.predicates import Predicate, key_points, key_range, only_key
@@ -51,7 +51,7 @@ _LOOKUP_ROWS = 500
 _SHAPES_MAX = 1024
 
 
-@struct()
+@dataclass(slots=True)
 class StoreScan:
     """The request that a scan makes of each store.
 
@@ -274,8 +274,7 @@ class _Same:
         return isinstance(other, _Same) and other.schema is self.schema
 
 
-@struct(frozen=True)
-class _Shape:
+class _Shape(NamedTuple):
     """The columns of a scan: `shown` are returned, the first `kept` of `read` leave the stores, and `keys` order a
     merge.
     """

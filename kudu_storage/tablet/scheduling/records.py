@@ -1,10 +1,9 @@
 """What the maintenance manager remembers of tablets and of their actions. Its lock guards all of it. Pure."""
 import weakref
 from collections.abc import Iterator
-from dataclasses import field
-from typing import Final
+from dataclasses import dataclass, field
+from typing import Final, NamedTuple
 
-from kudu_storage.common.structs import struct
 from kudu_storage.tablet.maintenance.op_scores import Kind
 from kudu_storage.tablet.maintenance.plans import Plan
 from kudu_storage.tablet.maintenance.policies import Action, Withheld
@@ -13,7 +12,7 @@ from kudu_storage.tablet.scheduling.ports import Maintained
 FLUSHES: Final[frozenset[Kind]] = frozenset({"flush_memrowset", "flush_deltas"})
 
 
-@struct(eq=False)
+@dataclass(slots=True, eq=False)
 class RunningAction:
     member: RegisteredTablet
     action: Action
@@ -23,8 +22,7 @@ class RunningAction:
     plan: Plan | None = None
 
 
-@struct(frozen=True)
-class EndedAction:
+class EndedAction(NamedTuple):
     action: Action
     plan: Plan | None
     seconds: float
@@ -33,7 +31,7 @@ class EndedAction:
     error: str                      # of a failure
 
 
-@struct()
+@dataclass(slots=True)
 class Failure:
     """The failure of one kind of action on one rowset, or on none. It is withheld for a time, and remembered a little
     longer.
@@ -45,7 +43,7 @@ class Failure:
     failed: bool = True         # False: there was nothing to do
 
 
-@struct()
+@dataclass(slots=True)
 class Total:
     done: int = 0
     nothing: int = 0
@@ -53,7 +51,7 @@ class Total:
     seconds: float = 0.0
 
 
-@struct(eq=False)
+@dataclass(slots=True, eq=False)
 class RegisteredTablet:
     """A registered tablet. It compares by identity, because replicas may share a tablet id."""
 

@@ -17,12 +17,10 @@ table has a setting of its own.
 """
 import math
 from collections.abc import Iterable
-from dataclasses import replace
-from typing import Final, Literal, Protocol
+from typing import Final, Literal, NamedTuple, Protocol
 
 from kudu_storage.common.hybrid_time import from_micros, to_datetime
 from kudu_storage.common.sizes import whole_number
-from kudu_storage.common.structs import struct
 from kudu_storage.common.times import duration_seconds
 from kudu_storage.errors import InvalidArgument
 
@@ -49,8 +47,7 @@ class RowSetVersions(Protocol):
         ...
 
 
-@struct(frozen=True)
-class HistoryAge:
+class HistoryAge(NamedTuple):
     """How long replaced versions are kept. `seconds` is None if unknown, and negative for forever."""
 
     seconds: int | None = None
@@ -62,8 +59,7 @@ class HistoryAge:
         return FOR_EVER if self.seconds is None else self.seconds
 
 
-@struct(frozen=True)
-class KeptHistory:
+class KeptHistory(NamedTuple):
     """The hybrid time from which snapshots are complete; 0 if all are."""
 
     mark: int = 0
@@ -72,7 +68,7 @@ class KeptHistory:
 
     def at_least(self, recorded_mark: int) -> KeptHistory:
         """Return the history with a superblock's mark, if that is higher."""
-        return replace(self, mark=recorded_mark, is_recorded=True) if recorded_mark > self.mark else self
+        return self._replace(mark=recorded_mark, is_recorded=True) if recorded_mark > self.mark else self
 
     @property
     def why(self) -> str:

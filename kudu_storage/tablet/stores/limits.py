@@ -1,8 +1,7 @@
 """Size limits for new rows. Kudu's limits are server flags, so rows in logs and files may be larger. Pure."""
-from typing import Final
+from typing import Final, NamedTuple
 
 from kudu_storage.common.limits import CELL_BYTES_MAX, ENCODED_KEY_BYTES_MAX, KIB
-from kudu_storage.common.structs import struct
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.schema.row_codec import CELL_BYTES_DEFAULT_MAX
 
@@ -10,8 +9,7 @@ from kudu_storage.schema.row_codec import CELL_BYTES_DEFAULT_MAX
 KEY_BYTES_STORED_MAX: Final = 30 * KIB
 
 
-@struct(frozen=True)
-class RowLimits:
+class RowLimits(NamedTuple):
     """The limits of a cell (Kudu's --max_cell_size_bytes) and of an encoded key (--max_encoded_key_size_bytes)."""
 
     cell_bytes: int = CELL_BYTES_DEFAULT_MAX

@@ -18,12 +18,11 @@ block on disk, one at a time; ids and `message` never wait for them. May not tou
 """
 import os
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from dataclasses import field
-from typing import Any, Protocol, Self
+from dataclasses import dataclass, field
+from typing import Any, NamedTuple, Protocol, Self
 
 from kudu_storage._native.base import Disk, StepLock, uninterrupted
 from kudu_storage.common.protos import pb
-from kudu_storage.common.structs import struct
 from kudu_storage.errors import CorruptionError, InternalError, InvalidArgument, KuduStorageError
 from kudu_storage.fs.block_references import live_references, named_block_ids, rowset_blocks
 from kudu_storage.fs.blocks import BlockManager, BlockTransaction
@@ -38,7 +37,7 @@ from kudu_storage.tablet.stores.superblock_extras import extras_of, store_genera
 
 
 # -- changes, as values ------------------------------------------------------------------------------------------------
-@struct(frozen=True)
+@dataclass(frozen=True, slots=True)
 class RowSetEdit:
     """A change to the files of an existing rowset.
 
@@ -59,8 +58,7 @@ class RowSetEdit:
     live_rows: int = 0
 
 
-@struct(frozen=True)
-class SchemaChange:
+class SchemaChange(NamedTuple):
     """A new schema, with column ids and a higher `version`. `table_name` and `extra_config` are None if unchanged."""
 
     schema: Schema
@@ -82,7 +80,7 @@ class SchemaChange:
                    request.new_extra_config if request.HasField("new_extra_config") else None)
 
 
-@struct(frozen=True)
+@dataclass(frozen=True, slots=True)
 class SuperblockChange:
     """The difference between a superblock and the next.
 

@@ -15,7 +15,7 @@ It assigns no OpIds or timestamps and knows no log. For an embedded tablet, `sol
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
-from typing import Any
+from typing import Any, NamedTuple
 
 from kudu_storage._native.base import StepLock, system_us, uninterrupted
 from kudu_storage._native.rows import Projection, RowLayout, Snapshot
@@ -26,7 +26,6 @@ from kudu_storage.common.opid import AppliedPoint
 from kudu_storage.common.process.forks import after_fork_in_child
 from kudu_storage.common.process.weak_members import WeakMembers
 from kudu_storage.common.protos import pb
-from kudu_storage.common.structs import struct
 from kudu_storage.errors import InvalidArgument, KuduStorageError, TabletClosed, TabletFailed, Unsupported
 from kudu_storage.schema.builder import without_column_ids
 from kudu_storage.schema.schema import Schema
@@ -53,8 +52,7 @@ def _note_fork() -> None:
 after_fork_in_child(_note_fork)
 
 
-@struct(frozen=True)
-class Columns:
+class Columns(NamedTuple):
     """A schema in the forms that batches need: with ids, without, and serialised. `projection` maps it to the current
     layout.
     """
@@ -387,7 +385,7 @@ class TabletRows:
             if seen.all_before >= self._history_mark:
                 return seen, view
             if snapshot != self.latest:             # else the mark passed it just now: there is a newer one
-                history = replace(self._history, mark=self._history_mark)
+                history = self._history._replace(mark=self._history_mark)
                 raise InvalidArgument(history.refusal(seen.all_before), advice=history.advice)
 
 

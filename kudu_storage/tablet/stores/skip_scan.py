@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from kudu_storage._native.rows import KeyIntervals
 from kudu_storage.schema.keys import encode_key_cell, prefix_end
 from kudu_storage.schema.schema import ColumnSchema, Schema
-from kudu_storage.table.predicates import Predicate
+lazy from kudu_storage.table.predicates import Predicate
 
 _KINDS = frozenset(("eq", "in", "lt", "le", "gt", "ge"))
 # Preparing one value of a predicate takes as long as testing so many rows.

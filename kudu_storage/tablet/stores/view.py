@@ -3,18 +3,17 @@
 A reader takes the view once and keeps it until it finishes, which also keeps its rowsets' blocks from being deleted. At
 any snapshot, a key is live in at most one store.
 """
-from dataclasses import field, replace
+from dataclasses import dataclass, field, replace
+from typing import NamedTuple
 
 from kudu_storage._native.rows import RowLayout
 from kudu_storage._native.stores import MemRowSet
 from kudu_storage._native.tablet import KeyedStores, RowStore
-from kudu_storage.common.structs import struct
 from kudu_storage.schema.schema import Schema
 from kudu_storage.tablet.stores.disk_rowset import DiskRowSet
 
 
-@struct(frozen=True)
-class MemStore:
+class MemStore(NamedTuple):
     """A MemRowSet, with the id by which COMMITs refer to it."""
 
     rows: MemRowSet
@@ -26,7 +25,7 @@ class MemStore:
                 "memory_bytes": rows.memory_bytes, "content_bytes": rows.content_bytes}
 
 
-@struct(frozen=True, eq=False)
+@dataclass(frozen=True, slots=True, eq=False)
 class FlushedRowSet:
     """A flushed rowset, for readers and for the write path. `flushing_dms_id` is the id of `disk.flushing`."""
 
@@ -39,8 +38,7 @@ class FlushedRowSet:
         return self.disk.id
 
 
-@struct(frozen=True)
-class OutputRowSets:
+class OutputRowSets(NamedTuple):
     """Rowsets that are written but not yet in the view. Changes to their rows are duplicated to them (applier.pyx)."""
 
     of_memory: tuple[RowStore, ...] | None = None       # of the older MemRowSet
@@ -48,7 +46,7 @@ class OutputRowSets:
     inherited: frozenset[int] = frozenset()             # the rowsets that those come from
 
 
-@struct(frozen=True)
+@dataclass(frozen=True, slots=True)
 class View:
     """The stores of a tablet at one moment.
 

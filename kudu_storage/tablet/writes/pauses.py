@@ -2,17 +2,17 @@
 import math
 import os
 import time
+from dataclasses import dataclass
 
 from kudu_storage._native.base import StepEvent
 from kudu_storage.common.background.deferred_logging import DEFERRED, get_logger
-from kudu_storage.common.structs import struct
 from kudu_storage.common.time_limits import LONG_WAIT_S, require_wanted, wait_slice_s
 from kudu_storage.errors import WaitTimeout
 
 _log = get_logger(__name__)
 
 
-@struct(eq=False)
+@dataclass(slots=True, eq=False)
 class Pause:
     """A time in which only its holder appends. The last three fields change under the leader's `_order`."""
 

@@ -27,8 +27,9 @@ import threading
 import time
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from functools import partial
+from typing import NamedTuple
 
 from kudu_storage._native.base import HybridClock, StepEvent, StepLock, interruptible, uninterrupted
 from kudu_storage._native.rows import Projection, RowBatch, Snapshot
@@ -36,7 +37,6 @@ from kudu_storage._native.tablet import Decision, FailedRow
 from kudu_storage.common.background.threads import sleep
 from kudu_storage.common.opid import OpId
 from kudu_storage.common.process.process_end import Finalizer
-from kudu_storage.common.structs import struct
 from kudu_storage.errors import (
     BadFormat,
     CalledWithin,
@@ -73,8 +73,7 @@ FORMER_SCHEMAS_MAX = 8
 HEAD_START_S = 0.001
 
 
-@struct(frozen=True)
-class Alteration:
+class Alteration(NamedTuple):
     """A schema change as an operation. `record` durably writes it to the superblock; `new_memory` gives a new MemRowSet
     id.
     """
@@ -84,7 +83,7 @@ class Alteration:
     new_memory_id: Callable[[], int]
 
 
-@struct(eq=False)
+@dataclass(slots=True, eq=False)
 class InFlight:
     """An operation between its append and its COMMIT. `settled` is written last, under `rows.applying`."""
 

@@ -1,6 +1,5 @@
 """Stands in for the archive of a log that remembers one, but was opened without it. Contacts no store."""
 import contextlib
-import dataclasses
 import time
 from collections.abc import Callable
 from typing import Any
@@ -38,7 +37,7 @@ class OmittedArchive(ArchivePort):
     def facts(self) -> ArchiveFacts | None:
         known = self._known = self._known and recorded_facts(self._directory.path)
         self.archived = 0 if known is None else known.last_sequence
-        return known and dataclasses.replace(known, error=str(self.error))
+        return known and known._replace(error=str(self.error))
 
     def stats(self) -> dict[str, Any] | None:
         if (facts := self.facts()) is None:

@@ -30,7 +30,6 @@ from kudu_storage._native.wal import (
 )
 from kudu_storage.common.background.blocking import close_in_thread, withdrawable
 from kudu_storage.common.background.openings import open_in_thread, wait_for_cancelled_openings
-from kudu_storage.common.backup_results import BackupResult, Progress
 from kudu_storage.common.limits import MIB
 from kudu_storage.common.opid import OpId
 from kudu_storage.common.shortages import is_shortage
@@ -52,11 +51,9 @@ from kudu_storage.schema.schema import Schema
 from kudu_storage.wal.anchors import Anchor, AnchorRegistry
 from kudu_storage.wal.asyncio_support import line_appender
 from kudu_storage.wal.blocking_waits import with_room
-from kudu_storage.wal.consumer import Consumer
 from kudu_storage.wal.consumer_positions import ConsumerLag
 from kudu_storage.wal.log.backend import LogBackend
 from kudu_storage.wal.log.local import LocalBackend
-from kudu_storage.wal.log.read_only import ReadOnlyBackend
 from kudu_storage.wal.log_batches import Maker, Part, entry_bytes
 from kudu_storage.wal.log_directory import LogDirectory, default_disk, directory_path, ensure_directory
 from kudu_storage.wal.log_files import heal, record_format, verdict_of
@@ -76,7 +73,10 @@ from kudu_storage.wal.retention import GcPlan, GcResult, RetentionPolicy, Segmen
 from kudu_storage.wal.segment_header import OPAQUE_SCHEMA, SegmentHeader, schema_fields
 from kudu_storage.wal.segment_writers import SegmentWriter
 from kudu_storage.wal.tail_reader import EntryFollower
+lazy from kudu_storage.common.backup_results import BackupResult, Progress
 lazy from kudu_storage.wal.backup.plain_log import back_up_log
+lazy from kudu_storage.wal.consumer import Consumer
+lazy from kudu_storage.wal.log.read_only import ReadOnlyBackend
 lazy from kudu_storage.wal.log.shared import SharedBackend
 lazy from kudu_storage.wal.shared.files import Opening
 lazy from kudu_storage.wal.tools.repair_steps import advise_log

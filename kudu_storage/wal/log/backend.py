@@ -36,7 +36,6 @@ from kudu_storage.fs.files.presence import exists
 from kudu_storage.wal.anchors import Anchor, AnchorRegistry
 from kudu_storage.wal.asyncio_support import Awaiting
 from kudu_storage.wal.closed_segments import ClosedSegments
-from kudu_storage.wal.consumer import take_turn
 from kudu_storage.wal.consumer_positions import ConsumerLag, ConsumerPositions, consumer_path, lags_of
 from kudu_storage.wal.log_directory import LogDirectory
 from kudu_storage.wal.log_gc import Collector, automatic_gc, newest_of
@@ -56,6 +55,7 @@ lazy from kudu_storage.common.background.deferred_logging import get_logger
 lazy from kudu_storage.wal.archive.omitted import OmittedArchive
 lazy from kudu_storage.wal.archive_port import ArchivePort
 lazy from kudu_storage.wal.auto_gc import start_auto_gc
+lazy from kudu_storage.wal.consumer import take_turn
 lazy from kudu_storage.wal.scrub_options import RunningScrub
 lazy from kudu_storage.wal.shared.positions import SharedPositions
 

@@ -175,7 +175,7 @@ class LocalBackend(WritableBackend):
             raise self.writer.poisoned() from error
 
     def _replace_writer(self) -> None:
-        end = dataclasses.replace(self._recovered, last_timestamp=int(self.writer.last_timestamp))
+        end = self._recovered._replace(last_timestamp=int(self.writer.last_timestamp))
         self._header = dataclasses.replace(self._header, writer=SegmentWriter.after(end.sequence, end.writer))
         writer = _make_writer(self.directory, self.options, self._header, end, self.reading.truncations,
                               int(self.writer.term))

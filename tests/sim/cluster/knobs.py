@@ -68,7 +68,7 @@ def catch_up_request_bytes(value: int) -> None:
 def rowset_bytes_max(value: int) -> None:
     """The compaction policy follows it too. Otherwise it would merge the small rowsets again and again."""
     usual = operations.work_sizes
-    _assign(operations, "work_sizes", lambda *given: replace(usual(*given), rowset_bytes_max=value))
+    _assign(operations, "work_sizes", lambda *given: usual(*given)._replace(rowset_bytes_max=value))
 
 
 @_knob(2, 7)

@@ -3,7 +3,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
@@ -262,7 +261,7 @@ def test_rows_leave_room_for_a_flush_that_needs_more_than_the_margin():
         async with started() as server:
             budgets = []
             for writer_bytes in 0, 30 * MIB, 135 * MIB:
-                server.tablet = FakeTablet(replace(tablet(rows_in_memory()), work=WorkSizes(writer_bytes=writer_bytes)))
+                server.tablet = FakeTablet(tablet(rows_in_memory())._replace(work=WorkSizes(writer_bytes=writer_bytes)))
                 server.scheduler.policy = Policy(enabled=False)
                 server.scheduler.register(server.tablet)
                 server.scheduler.run_one()

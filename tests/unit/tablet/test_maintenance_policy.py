@@ -1,8 +1,6 @@
 """Which maintenance comes next, from the facts of all tablets: Kudu's decisions, case by case."""
 from __future__ import annotations
 
-from dataclasses import replace
-
 import pytest
 from support.tablet.maintained import (
     MIB,
@@ -136,8 +134,8 @@ def test_small_delta_stores_that_are_due_are_flushed_together() -> None:
 
 @pytest.mark.parametrize(("file_count", "changed_at", "compacts"), [(2, None, True), (4, 9, False), (5, 9, True)])
 def test_a_rowset_that_is_still_changing_collects_some_redo_files_first(file_count, changed_at, compacts) -> None:
-    changing = replace(deltas(7, redos=[delta_file(block, 10) for block in range(file_count)]),
-                       memory_max_timestamp=changed_at)
+    changing = deltas(7, redos=[delta_file(block, 10) for block in range(file_count)])._replace(
+        memory_max_timestamp=changed_at)
     assert what(chosen(tablet(deltas=[changing]))) == (("minor_delta", "rowset 7", "gain") if compacts else None)
 
 

@@ -1,10 +1,9 @@
 """Opens the segments of a replica's log for replay, and reports those that cannot be replayed. Read-only."""
 from contextlib import ExitStack, suppress
-from dataclasses import field
+from dataclasses import dataclass, field
 from pathlib import Path
 from types import TracebackType
 
-from kudu_storage.common.structs import struct
 from kudu_storage.tablet.bootstrap.log.generation import Generation, generation_file
 from kudu_storage.wal.log_files import verdict_of
 from kudu_storage.wal.reader import Segment
@@ -13,7 +12,7 @@ from kudu_storage.wal.survey import Survey, SurveyedFile, survey_files, survey_l
 lazy from kudu_storage.wal.archive.history.segments import Continuation, LogPart
 
 
-@struct()
+@dataclass(slots=True)
 class FoundLog:
     """A log that is open for replay. `segments` are replayed in order, and `passed_over` has the reports of the others.
 

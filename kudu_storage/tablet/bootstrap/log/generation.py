@@ -8,7 +8,6 @@ import struct
 from itertools import chain
 from typing import NamedTuple, Self
 
-from kudu_storage.common import structs
 from kudu_storage.common.protos import pb
 from kudu_storage.fs.files import kinds
 from kudu_storage.tablet.stores.superblock_extras import extras_of
@@ -42,8 +41,7 @@ class Generation(NamedTuple):
         return bool(self.stores) and _FlushedStores.decode(self.stores).are_after(_FlushedStores.of(superblock))
 
 
-@structs.struct(frozen=True)
-class _FlushedStores:
+class _FlushedStores(NamedTuple):
     mrs_id: int
     dms_ids: dict[int, int]     # by rowset id
 

@@ -4,11 +4,11 @@ One thread reads, verifies and decompresses (segment_feed), while this one appli
 GIL, and pass chunks of about 1 MiB through a short queue, so memory is bounded whatever the log's size.
 """
 from collections.abc import Callable, Iterator
+from dataclasses import dataclass
 from typing import NamedTuple
 
 from kudu_storage._native.base import interruptible
 from kudu_storage._native.wal import BatchChunk
-from kudu_storage.common.structs import struct
 from kudu_storage.tablet.bootstrap.log.driver import ReplayDriver
 from kudu_storage.tablet.bootstrap.log.found import FoundLog
 from kudu_storage.tablet.bootstrap.log.segment_feed import ScannedSegment, SegmentFeed
@@ -21,7 +21,7 @@ Progress = Callable[[int, int, int], None]
 Observe = Callable[[BatchChunk], None]
 
 
-@struct(frozen=True)
+@dataclass(frozen=True, slots=True)
 class SegmentOps:
     """The outcomes of one segment's operations during replay."""
 

@@ -11,14 +11,13 @@ are checksummed: those in the superblock, in ALTER_SCHEMA operations, and in eac
 """
 from collections import Counter
 from collections.abc import Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
+from typing import NamedTuple
 
-from kudu_storage.common.structs import struct
 from kudu_storage.schema.schema import ColumnSchema, Schema
 
 
-@struct(frozen=True)
-class HeaderSchema:
+class HeaderSchema(NamedTuple):
     """What one segment's header says."""
 
     sequence: int
@@ -26,7 +25,7 @@ class HeaderSchema:
     schema: Schema
 
 
-@struct()
+@dataclass(slots=True)
 class Choice:
     """The schema a replay starts with."""
 

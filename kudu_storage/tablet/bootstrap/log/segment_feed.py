@@ -7,12 +7,12 @@ import queue
 import threading
 import time
 from collections.abc import Iterator
+from dataclasses import dataclass
 from typing import Any
 
 from kudu_storage._native.base import drop_spare_chunks, make_spare_chunks
 from kudu_storage._native.wal import BatchChunk, SegmentScanner
 from kudu_storage.common.process.unpatched import original
-from kudu_storage.common.structs import struct
 from kudu_storage.errors import DiskError
 from kudu_storage.wal.reader import Segment
 
@@ -20,7 +20,7 @@ QUEUE_CHUNKS = 3
 _SMALL_LOG_CHUNKS = 4       # the rows of so short a log need no memory ahead
 
 
-@struct()
+@dataclass(slots=True)
 class ScannedSegment:
     """Marks that a segment was read as far as possible. `error` is set if a disk error prevented reading the rest."""
 

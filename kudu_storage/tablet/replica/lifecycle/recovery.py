@@ -1,7 +1,6 @@
 """Tablet bootstrap after log replay: build the tablet's stores and apply the operations that have no COMMIT."""
 import os
 from collections.abc import Callable, Sequence
-from dataclasses import replace
 
 from kudu_storage._native.base import system_us
 from kudu_storage._native.tablet import LoggedWrites
@@ -93,7 +92,7 @@ def _history_of(superblock: Superblock, recovered: RecoveredRows, applied: int, 
     else:
         found = KeptHistory(mark_by_age(age.seconds, now) if is_flushed(superblock) else 0, age).at_least(
             stored_history_mark(superblock.message))
-    return replace(found, mark=min(found.mark, applied + 1))
+    return found._replace(mark=min(found.mark, applied + 1))
 
 
 # -- operations without COMMIT -----------------------------------------------------------------------------------------
