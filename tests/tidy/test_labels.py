@@ -15,8 +15,6 @@ LABEL = re.compile(r"(?<![\w\\%-])(?!S3\b|C23\b)[A-Z]\d{1,2}(?!\w)")
 DEFINED = Counter(label for page in PAGES
                   for label in re.findall(r"^\| ([A-Z]\d{1,2}) \|", page.read_text(), re.MULTILINE))
 TESTS = [path for path in sorted((ROOT / "tests").rglob("*.py")) if path != Path(__file__).resolve()]
-# The readers of row files still define labels of their own.
-CHECKED = [path for path in SOURCES_AND_STUBS if "row_files" not in name_of(path)]
 
 
 def test_each_label_has_one_definition() -> None:
@@ -30,7 +28,8 @@ def test_each_label_is_cited_by_a_test() -> None:
 
 def test_each_cited_label_is_defined() -> None:
     """The messages of the source count too. Those of the tests do not, since their data may look like labels."""
-    texts = {path: path.read_text() for path in CHECKED + PAGES} | {path: prose_of(path.read_text()) for path in TESTS}
+    texts = {path: path.read_text() for path in SOURCES_AND_STUBS + PAGES}
+    texts |= {path: prose_of(path.read_text()) for path in TESTS}
     wrong = [f"{name_of(path)}: {label}" for path, text in texts.items() for label in LABEL.findall(text)
              if label not in DEFINED]
     assert not wrong, "\n".join(wrong)
