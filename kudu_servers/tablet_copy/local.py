@@ -10,7 +10,7 @@ from kudu_servers.tablet_copy.client import CopyOptions, CopyProgress, CopyRepor
 from kudu_servers.tablet_copy.ports import Held
 from kudu_servers.tablet_copy.remote import Begun
 from kudu_servers.tablet_copy.wire import FileChunk
-from kudu_storage.client.admin.patterns import name_filter
+from kudu_storage.client.admin.arguments import name_filter
 from kudu_storage.common.background.blocking import in_thread
 from kudu_storage.common.tablet_files import FileId
 from kudu_storage.errors import CopyRefused, NotFound
@@ -21,7 +21,7 @@ from kudu_storage.fs.roots import ServerRoots
 from kudu_storage.fs.superblock import read_superblock
 from kudu_storage.tablet.replica.copy.copied_files import CopiedFiles
 from kudu_storage.tablet.replica.copy.held_files import StoppedReplica
-from kudu_storage.tablet.replica.copy.last_logged import last_logged_op_id
+from kudu_storage.tablet.replica.copy.log_end import last_logged_op_id
 from kudu_storage.tablet.replica.copy.rules import check_replaceable
 from kudu_storage.wal.loss_record import record_losses
 

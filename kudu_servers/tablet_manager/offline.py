@@ -6,13 +6,13 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from kudu_servers.tablet_manager.files import ReplicaFiles
-from kudu_storage.client.admin.patterns import name_filter
+from kudu_storage.client.admin.arguments import name_filter
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import CorruptionError, NotFound
 from kudu_storage.fs.files.pb_container import as_text
 from kudu_storage.fs.roots import ServerRoots
 from kudu_storage.fs.superblock import READY
-from kudu_storage.tablet.replica.copy.last_logged import last_logged_op_id
+from kudu_storage.tablet.replica.copy.log_end import last_logged_op_id
 from kudu_storage.tablet.replica.copy.rules import DELETED, TOMBSTONED
 from kudu_storage.tablet.replica.replicated.losses import has_peers, is_log_corrupt
 from kudu_storage.wal.fill.torn_tail import torn_tail

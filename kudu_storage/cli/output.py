@@ -1,4 +1,5 @@
-"""Writes text to standard output as bytes, so that the locale has no effect and arbitrary bytes can be printed."""
+"""Formats JSON, and writes text to standard output as bytes, so that the locale has no effect."""
+import json
 import sys
 from typing import Any, TextIO
 
@@ -13,3 +14,9 @@ class ByteExactOutput:
     def write(self, text: str) -> int:
         self._stream.buffer.write(text.encode("utf-8", "surrogateescape"))
         return len(text)
+
+
+def json_text(value: Any, *, pretty: bool) -> str:
+    """Format a value as JSON, ending with a newline."""
+    return (json.dumps(value, ensure_ascii=False, indent=4) if pretty
+            else json.dumps(value, ensure_ascii=False, separators=(",", ":"))) + "\n"

@@ -23,7 +23,7 @@ lazy from kudu_storage.fs.consensus_metadata import (
 lazy from kudu_storage.fs.file_system import locked
 lazy from kudu_storage.fs.files.layout import CONSENSUS_META, TabletFiles, is_tablet_id
 lazy from kudu_storage.fs.roots import ServerRoots
-lazy from kudu_storage.tablet.replica.copy.last_logged import last_logged_op_id
+lazy from kudu_storage.tablet.replica.copy.log_end import last_logged_op_id
 
 # Elections must still be able to increment a term.
 _TERM_MAX: Final = 2**62

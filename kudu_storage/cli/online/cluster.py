@@ -10,20 +10,18 @@ from kudu_storage.cli.online.command import OnlineGroup
 from kudu_storage.cli.online.connection import Connection, with_connection, with_masters
 from kudu_storage.cli.online.doctor import doctor
 from kudu_storage.cli.online.moves import moves
-from kudu_storage.cli.online.rebalance import rebalance
-from kudu_storage.cli.online.rebalance_leaders import rebalance_leaders_command
+from kudu_storage.cli.online.rebalance import rebalance, rebalance_leaders_command
 from kudu_storage.cli.online.restarts import ok_to_stop, rolling_restart
 from kudu_storage.cli.online.rotate_ca import rotate_ca
 from kudu_storage.cli.table import FORMATS
 from kudu_storage.cli.units import Seconds
-lazy from kudu_storage.cli.json_text import json_text
 lazy from kudu_storage.cli.online.health_json import health_json
 lazy from kudu_storage.cli.online.health_text import SECTIONS, HealthText
-lazy from kudu_storage.cli.output import ByteExactOutput
+lazy from kudu_storage.cli.output import ByteExactOutput, json_text
 lazy from kudu_storage.cli.table import human_bytes, human_count
+lazy from kudu_storage.client.admin.arguments import name_filter
 lazy from kudu_storage.client.admin.checksums import ChecksumSettings, Progress, TableChecksums, checksum_tables
 lazy from kudu_storage.client.admin.health import TIME_SOURCE, UNUSUAL, Report, judge
-lazy from kudu_storage.client.admin.patterns import name_filter
 lazy from kudu_storage.client.admin.survey import SurveySettings, survey
 lazy from kudu_storage.client.cluster.addresses import Address
 lazy from kudu_storage.client.cluster.cluster import Cluster

@@ -1,4 +1,4 @@
-"""`cluster rebalance` and `tserver decommission`: the commands that move many replicas."""
+"""`cluster rebalance`, `rebalance_leaders` and `tserver decommission`: the commands that move many replicas."""
 import math
 import sys
 from contextlib import closing
@@ -12,12 +12,12 @@ from kudu_storage.cli.online.failure_report import reporting_changes
 from kudu_storage.cli.progress import StatusLine
 from kudu_storage.cli.table import FORMATS
 from kudu_storage.cli.units import Seconds
-lazy from kudu_storage.cli.online.rebalance_sizes import size_skew, sizes_text
-lazy from kudu_storage.cli.online.rebalance_text import DistributionText
+lazy from kudu_storage.cli.online.rebalance_text import DistributionText, size_skew, sizes_text
 lazy from kudu_storage.cli.output import ByteExactOutput
+lazy from kudu_storage.client.admin.arguments import name_filter
 lazy from kudu_storage.client.admin.decommission import Decommission
 lazy from kudu_storage.client.admin.health import Report, ServerHealth
-lazy from kudu_storage.client.admin.patterns import name_filter
+lazy from kudu_storage.client.admin.leader_rebalancer import LeaderBalance, rebalance_leaders
 lazy from kudu_storage.client.admin.rebalancer import (
     TURN_AUTOMATIC_OFF,
     Rebalancer,
@@ -33,6 +33,7 @@ lazy from kudu_storage.client.admin.survey import SurveySettings
 lazy from kudu_storage.client.cluster import statuses
 lazy from kudu_storage.client.cluster.addresses import Address
 lazy from kudu_storage.client.cluster.cluster import Cluster
+lazy from kudu_storage.common.report_text import counted
 
 _FREE_PERCENT_MIN = 10
 _SIZE_IMBALANCE_THRESHOLD = 0.1
@@ -256,3 +257,25 @@ def decommission(masters: tuple[Address, ...], servers: tuple[str, ...], connect
             closing(_MoveProgress()) as progress:
         connection.run(masters, lambda cluster: Decommission(cluster, settings, undo_log, say, progress).run(
             [name.strip() for names in servers for name in names.split(",")], dry_run=dry_run))
+
+
+@click.command("rebalance_leaders", cls=OnlineCommand)
+@with_masters
+@click.option("--dry_run", is_flag=True, help="Print the result without transferring any leadership.")
+@with_connection
+def rebalance_leaders_command(masters: tuple[Address, ...], connection: Connection, dry_run: bool) -> None:
+    """Spread the leaders of each table evenly over the tablet servers that have its replicas. No data is copied.
+
+    Servers that are down, quiescing or in maintenance mode get no leaders. Tablets that have no leader or are adding a
+    replica are skipped.
+    """
+    print_balance(connection.run(masters, lambda cluster: rebalance_leaders(
+        cluster, connection.timeout_s, dry_run=dry_run)), dry_run=dry_run)
+
+
+def print_balance(balance: LeaderBalance, *, dry_run: bool = False) -> None:
+    click.echo(f"{'Would transfer' if dry_run else 'Transferred'} {counted(balance.transfer_count, 'leadership')}.")
+    for address, count in sorted(balance.leader_counts.items()):
+        click.echo(f"  {address} {'would lead' if dry_run else 'leads'} {counted(count, 'tablet')}.")
+    if balance.skipped_count:
+        click.echo(f"Skipped {counted(balance.skipped_count, 'tablet')} with no leader or a replica being added.")

@@ -8,7 +8,7 @@ import click
 
 from kudu_storage.cli.units import Bytes
 lazy from kudu_storage.cli.online.connection import Connection
-lazy from kudu_storage.client.admin.json_predicates import read_predicates
+lazy from kudu_storage.client.admin.arguments import read_predicates
 lazy from kudu_storage.client.admin.table_reader import TableReading, Wanted, reading_of
 lazy from kudu_storage.client.cluster.cluster import Cluster
 lazy from kudu_storage.client.cluster.consistency import ReadLevel

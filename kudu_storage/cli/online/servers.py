@@ -20,7 +20,6 @@ from kudu_storage.cli.online.server_flags import SET_FLAG_PARAMETERS, set_flag_o
 from kudu_storage.cli.online.server_states import state_group, unregister_command
 from kudu_storage.cli.online.unsafe_rebuild import unsafe_rebuild
 from kudu_storage.cli.table import FORMATS
-lazy from kudu_storage.cli.json_text import json_text
 lazy from kudu_storage.cli.online.server_text import (
     MASTER_COLUMNS,
     MEM_TRACKER_COLUMNS,
@@ -28,7 +27,7 @@ lazy from kudu_storage.cli.online.server_text import (
     mem_tracker_rows,
     responding,
 )
-lazy from kudu_storage.cli.output import ByteExactOutput
+lazy from kudu_storage.cli.output import ByteExactOutput, json_text
 lazy from kudu_storage.cli.table import table_text
 lazy from kudu_storage.client.admin.single_server import GENERIC, SingleServer
 lazy from kudu_storage.client.cluster import statuses

@@ -15,8 +15,7 @@ from kudu_storage.cli.online.table_changes import (
     rename_column,
     rename_table,
 )
-from kudu_storage.cli.online.table_compare import compare
-from kudu_storage.cli.online.table_copy import copy
+from kudu_storage.cli.online.table_copy import compare, copy
 from kudu_storage.cli.online.table_import import import_
 from kudu_storage.cli.online.table_properties import PROPERTY_COMMANDS
 from kudu_storage.cli.online.table_ranges import apply_range_policy
@@ -24,7 +23,6 @@ from kudu_storage.cli.online.table_rows import export, scan
 from kudu_storage.cli.online.table_stream import changes
 from kudu_storage.cli.table import FORMATS
 from kudu_storage.cli.units import Seconds
-lazy from kudu_storage.cli.json_text import json_text
 lazy from kudu_storage.cli.online.table_text import (
     avro_schema,
     description,
@@ -33,14 +31,13 @@ lazy from kudu_storage.cli.online.table_text import (
     listed_rows,
     statistics_text,
 )
-lazy from kudu_storage.cli.output import ByteExactOutput
+lazy from kudu_storage.cli.output import ByteExactOutput, json_text
 lazy from kudu_storage.cli.table import table_text
-lazy from kudu_storage.client.admin.json_values import cells_of, read_array
-lazy from kudu_storage.client.admin.patterns import name_filter
+lazy from kudu_storage.client.admin.arguments import cells_of, name_filter, read_array
 lazy from kudu_storage.client.admin.placement import tablets_of
-lazy from kudu_storage.client.admin.rows import find_row, tablet_of_row
 lazy from kudu_storage.client.admin.table_description import read_table
 lazy from kudu_storage.client.admin.table_list import list_tables
+lazy from kudu_storage.client.admin.table_reader import find_row, tablet_of_row
 lazy from kudu_storage.client.cluster.addresses import Address
 lazy from kudu_storage.client.cluster.cluster import Cluster
 lazy from kudu_storage.common.protos import enum_name, pb

@@ -7,7 +7,7 @@ import click
 from kudu_storage.cli.online.command import OnlineCommand
 from kudu_storage.cli.online.connection import Connection, with_connection, with_masters
 lazy from kudu_storage.client.admin.alterations import change_table, default_of, range_bound
-lazy from kudu_storage.client.admin.column_types import set_type
+lazy from kudu_storage.client.admin.arguments import set_type
 lazy from kudu_storage.client.admin.table_description import COMPRESSIONS, ENCODINGS, hash_levels
 lazy from kudu_storage.client.alterer import TableChanges
 lazy from kudu_storage.client.cluster.addresses import Address

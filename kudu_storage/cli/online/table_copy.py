@@ -1,31 +1,86 @@
-"""`kudu-storage table copy`: copies the rows of one table into another."""
+"""`kudu-storage table copy` and `compare`: they copy the rows of one table into another, and check that copy."""
+import datetime
 import sys
+import threading
 import time
 from collections.abc import Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
+from typing import Final
 
 import click
+from click.core import ParameterSource
 
 from kudu_storage.cli.online.command import OnlineCommand, status_text
 from kudu_storage.cli.online.connection import Connection, Masters, with_connection, with_masters
 from kudu_storage.cli.online.scan_options import ScanOptions, with_scan_options
 from kudu_storage.cli.online.table_backup import with_backup_keys
-from kudu_storage.cli.units import Bytes
+from kudu_storage.cli.progress import StatusLine
+from kudu_storage.cli.units import Age, Bytes
+from kudu_storage.client.backup.following import Follower
 lazy from kudu_storage._native.rows import ArrowStream, ColumnBlock
 lazy from kudu_storage.cli.online.connection import Connected
-lazy from kudu_storage.cli.online.table_follow import follow_table
 lazy from kudu_storage.cli.progress import RowProgress
 lazy from kudu_storage.client.admin.table_copy import CopySettings, table_for_copy, throttled
 lazy from kudu_storage.client.admin.table_reader import TableReading, read
 lazy from kudu_storage.client.arrow_writes import write_frame
+lazy from kudu_storage.client.backup.comparing import compare_tables
 lazy from kudu_storage.client.backup.encryption import Keys
+lazy from kudu_storage.client.backup.rows import RowCount
 lazy from kudu_storage.client.cluster import statuses
 lazy from kudu_storage.client.cluster.addresses import Address
 lazy from kudu_storage.client.cluster.tables import TableInfo
 lazy from kudu_storage.client.cluster.tablet_scan import AT_SNAPSHOT
+lazy from kudu_storage.common.times import duration_text
 lazy from kudu_storage.errors import KuduStorageError, KuduTimedOut, RowExists
 
+# -- --follow ----------------------------------------------------------------------------------------------------------
+# The options of `table copy` that would make the target differ from the source, or that only one pass has a use for.
+_NOT_WITH_FOLLOW: Final = ("write_type", "strict_column_id", "bytes_a_second", "read_latest", "predicates", "tablets",
+                           "scan_batch_size", "num_threads", "fill_cache", "replica_selection")
+_LOOK_EVERY_S: Final = 0.2
 
+
+def follow_table(masters: tuple[Address, ...], table_name: str, target_masters: tuple[Address, ...], target_name: str,
+                 settings: CopySettings, connection: Connection, *, from_backup: str | None, keys: Keys,
+                 quiet: bool) -> None:
+    """Copy changes until the process is interrupted."""
+    context = click.get_current_context()
+    for option in context.command.params:
+        if option.name in _NOT_WITH_FOLLOW and context.get_parameter_source(option.name) is not ParameterSource.DEFAULT:
+            raise click.UsageError(f"{option.opts[0]} cannot be used with --follow")
+    with connection.client(masters) as source, connection.client(target_masters) as target, \
+            closing(StatusLine(quiet=quiet)) as line:
+        follower = Follower(source, table_name, target, target_name, settings, connection.timeout_s, from_backup, keys)
+        has_ended = threading.Event()
+        # The lag matters most while the copy waits for a cluster, so another thread shows it.
+        showing = threading.Thread(target=_show, args=(follower, target_name, line, has_ended), daemon=True)
+        showing.start()
+        try:
+            follower.run()
+        finally:
+            has_ended.set()
+            showing.join()
+
+
+def _show(follower: Follower, name: str, line: StatusLine, has_ended: threading.Event) -> None:
+    warned = None
+    while not has_ended.wait(_LOOK_EVERY_S):
+        if (trouble := follower.trouble) is not None and trouble is not warned:
+            line.close()
+            click.echo(f"warning: trying again: {status_text(warned := trouble)}", err=True)
+        if line.is_due():
+            line.show(f"{name}: {lag_text(follower.copied_until, datetime.datetime.now(datetime.UTC))}, "
+                      f"{follower.count.rows:,} rows written")
+
+
+def lag_text(copied_until: datetime.datetime | None, now: datetime.datetime) -> str:
+    """Say how far the target is behind."""
+    if copied_until is None:
+        return "copying the first snapshot"
+    return f"lag {max((now - copied_until).total_seconds(), 0):.1f} s, complete until {copied_until:%Y-%m-%dT%H:%M:%SZ}"
+
+
+# -- one pass ----------------------------------------------------------------------------------------------------------
 @click.command("copy", cls=OnlineCommand)
 @with_masters
 @click.argument("table_name", metavar="TABLE")
@@ -142,3 +197,41 @@ def _copy_rows(source: Connected, reading: TableReading, target: Connected, tabl
         click.echo(f"Copying failed: {status_text(failure)}")
         sys.stdout.flush()
         raise failure
+
+
+# -- table compare -----------------------------------------------------------------------------------------------------
+@click.command("compare", cls=OnlineCommand)
+@with_masters
+@click.argument("table_name", metavar="TABLE")
+@click.argument("target_masters", metavar="TO_MASTERS", type=Masters())
+@click.option("--dst_table", default="", metavar="NAME", help="Name of the copy. Default: that of the source table.")
+@click.option("--latest", is_flag=True, help="Compare the current rows, even if the copy is a standby.")
+@click.option("--max_lag", "lag_max_s", type=Age(),
+              help="Also fail if the compared rows of the source are older than this, such as 5min.")
+@click.option("--quiet", is_flag=True, help="Do not show progress.")
+@with_connection
+def compare(masters: tuple[Address, ...], table_name: str, target_masters: tuple[Address, ...], dst_table: str,
+            latest: bool, lag_max_s: float | None, quiet: bool, connection: Connection) -> None:
+    """Compare the columns, ranges and rows of a TABLE with those of a copy, and exit with 1 if they differ.
+
+    A standby of `table copy --follow` is compared with the source as of its checkpoint, so both may be in use. Other
+    tables are compared as they are now. The command names the ranges that differ, but not the rows. Hash partitions,
+    defaults and the tables' configuration are not compared.
+    """
+    if latest and lag_max_s is not None:
+        raise click.UsageError("--max_lag cannot be used with --latest")
+    began_s = time.time()
+    with connection.client(masters) as source, connection.client(target_masters) as target, \
+            closing(RowProgress(table_name, quiet=quiet)) as line:
+        found = compare_tables(source.table(table_name), target.table(dst_table or table_name), connection.timeout_s,
+                               RowCount(line), latest=latest)
+    lag_s, when = began_s - found.time.timestamp(), f"as of {found.time:%Y-%m-%dT%H:%M:%SZ}"
+    if found.is_standby:
+        when += f", the standby's checkpoint, which was {duration_text(lag_s)} old"
+    if found.differences:
+        click.echo("\n".join([f"The tables differ {when}.", *found.differences]))
+        sys.exit(1)
+    click.echo(f"The tables are equal {when}. Each has {found.rows} rows.")
+    if lag_max_s is not None and lag_s > lag_max_s:
+        click.echo("The standby is further behind than --max_lag allows.")
+        sys.exit(1)

@@ -2,10 +2,12 @@
 import codecs
 import io
 import json
+import re
 from collections.abc import Iterator
 from itertools import chain
-from typing import BinaryIO
+from typing import BinaryIO, Final
 
+from kudu_storage.cli.sql.statements import Statement
 from kudu_storage.errors import InvalidArgument
 
 
@@ -32,3 +34,29 @@ def read_lines(script: BinaryIO) -> Iterator[str]:
         rest = lines.pop() if piece and lines and not lines[-1].endswith("\n") else ""
         count += len(lines)
         yield from (line.removeprefix("\ufeff") for line in lines)      # each of several joined files has a mark
+
+
+# -- the line that an error is about -----------------------------------------------------------------------------------
+_EXCERPT: Final = re.compile(r"^(?P<label>LINE (?P<number>\d+): )(?P<text>.*)\n(?P<marker> +\^+)$", re.MULTILINE)
+_DDL_POSITION: Final = re.compile(r"\w+: syntax error at line (\d+), column \d+ of the statement")
+
+
+def located(message: str, statement: Statement) -> tuple[int, str]:
+    """Return the line that an error quotes, or else the statement's first, and the message with that line number.
+
+    DuckDB counts the lines of the text that it ran, which may be a query around the statement, or a part of it.
+    """
+    if position := _DDL_POSITION.match(message):
+        return statement.line + int(position[1]) - 1, message
+    if (excerpt := _EXCERPT.search(message)) is None:
+        return statement.line, message
+    quoted = excerpt["text"].removeprefix("...").removesuffix("...").strip()
+    offsets = [offset for offset, line in enumerate(lines_of(statement.text)) if quoted in line]
+    if message.startswith("Parser Error") and (counted := int(excerpt["number"]) - 1) in offsets:
+        offsets = [counted]
+    line, label = statement.line, ""
+    if len(offsets) == 1:
+        line += offsets[0]
+        label = f"LINE {line}: "
+    marker = " " * len(label) + excerpt["marker"][len(excerpt["label"]):]
+    return line, f"{message[:excerpt.start()]}{label}{excerpt['text']}\n{marker}{message[excerpt.end():]}"

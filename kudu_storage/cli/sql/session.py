@@ -11,10 +11,9 @@ import click
 
 from kudu_storage.cli.row_files import RowFile
 from kudu_storage.cli.sql import dot_commands
-from kudu_storage.cli.sql.error_lines import located
-from kudu_storage.cli.sql.names import Names
+from kudu_storage.cli.sql.completion import Names
 from kudu_storage.cli.sql.results import Output
-from kudu_storage.cli.sql.script_text import lines_of
+from kudu_storage.cli.sql.script_text import lines_of, located
 from kudu_storage.cli.sql.statements import Statement, is_command
 from kudu_storage.cli.sql.terminal_text import escaped
 from kudu_storage.common.process.extras import import_duckdb, import_pyarrow

@@ -1,7 +1,7 @@
 """The implementation of the cluster administration commands; the command line only parses and prints.
 
     placement, table_list       the locations of tablets' replicas; tables with their tablets
-    rows, table_reader          one row and its tablet; all rows of a table
+    table_reader                one row and its tablet, or all rows of a table
     table_copy, load            copying a table's definition; the load generator
     alterations, membership     altering a table; changing a tablet's leader and replicas
     single_server               RPCs to one server
@@ -15,6 +15,5 @@
     internal_tables             the names of commands' own tables (pure; the master uses them)
     policy_run, policy_copy     applying a range policy from outside; giving one to a restored table or a copy
     locations                   tablets that depend on one location (pure)
-    json_values, json_predicates, table_description, column_types, patterns
-                                parsers of arguments (pure)
+    arguments                   parsers of arguments; table_description parses that of `table create` (pure)
 """

@@ -2,7 +2,7 @@
 from collections.abc import Callable, Sequence
 from typing import Any, Final
 
-from kudu_storage.client.admin.json_values import read_array, value_of
+from kudu_storage.client.admin.arguments import read_array, value_of
 from kudu_storage.client.admin.ranges.policy import PREFIX
 from kudu_storage.client.alterer import TableChanges
 from kudu_storage.client.cluster.deadlines import Deadline

@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
-from kudu_storage.client.admin.json_values import cells_of, read_json, value_of, word_of
+from kudu_storage.client.admin.arguments import cells_of, read_json, value_of, word_of
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.partitioning import HashLevel, KeyRange, Partitions, Row
 from kudu_storage.client.schema import SchemaBuilder, for_a_cluster

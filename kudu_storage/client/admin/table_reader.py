@@ -1,4 +1,4 @@
-"""Reads all rows of a table for a command, several tablets at a time, and reports each tablet when it is done.
+"""Reads a table for a command: one row, or all rows of several tablets at a time.
 
 - The scanners on the servers stay open however long the reader pauses between blocks: its output may go to a pager.
 - A snapshot scan reads all tablets at one timestamp, as in cluster/table_scan.py.
@@ -13,7 +13,7 @@ from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.consistency import ReadLevel
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.metrics import Metrics
-from kudu_storage.client.cluster.table_scan import hear_from_leaders, tablets_with_matches
+from kudu_storage.client.cluster.table_scan import TableScan, hear_from_leaders, tablets_with_matches
 from kudu_storage.client.cluster.tables import TableInfo
 from kudu_storage.client.cluster.tablet_scan import (
     AT_SNAPSHOT,
@@ -27,9 +27,9 @@ from kudu_storage.client.cluster.tablet_scan import (
 from kudu_storage.client.cluster.tablets import Tablet
 from kudu_storage.common.background.tasks import start_task
 from kudu_storage.errors import KuduNotAuthorized, KuduStorageError
+from kudu_storage.table.predicates import Predicate
 lazy from kudu_storage.client.arrow_writes import Connected
 lazy from kudu_storage.client.cluster.cluster import Cluster
-lazy from kudu_storage.table.predicates import Predicate
 
 
 @dataclass(frozen=True, slots=True)
@@ -157,3 +157,30 @@ def read(client: Connected, reading: TableReading) -> Iterator[ColumnBlock | Tab
     client.start(reading.run())
     while (found := client.run(reading.next())) is not None:
         yield found
+
+
+# -- one row -----------------------------------------------------------------------------------------------------------
+async def tablet_of_row(cluster: Cluster, table: TableInfo, key: Sequence[bytes], deadline: Deadline) -> Tablet:
+    """Return the tablet for a key's raw cells, whether or not the row exists. Raises KuduNotFound outside all ranges.
+    """
+    found = await cluster.locations.map_of(table, deadline)
+    for tablet in found.tablets:
+        if table.partition_schema.contains(tablet.partition, key):
+            return tablet
+    raise statuses.cluster_error(statuses.NOT_FOUND, "row does not belong to any currently existing tablet",
+                                 advice="kudu-storage table describe lists the ranges")
+
+
+async def find_row(cluster: Cluster, table: TableInfo, tablet: Tablet, key: Sequence[bytes],
+                   timeout_s: float) -> ColumnBlock:
+    """Return a block with the one row that has this key. Raises KuduNotFound."""
+    predicates = tuple(Predicate(column.name, "eq", (cell,))
+                       for column, cell in zip(table.schema.key_columns, key, strict=True))
+    scan = TableScan(cluster, table, ScanSpec(table.client_schema, predicates, timeout_s=timeout_s), tablets=[tablet])
+    try:
+        found = await scan.next_batch()
+    finally:
+        await scan.close()
+    if found is None:
+        raise statuses.cluster_error(statuses.NOT_FOUND, "row does not exist")
+    return found

@@ -18,12 +18,11 @@ from kudu_storage._native.rows import ColumnBlock
 from kudu_storage.client.admin.internal_tables import STATE_TABLE
 from kudu_storage.client.backup import layout
 from kudu_storage.client.backup.chains import StoredBackup, backups_in, entries_of, open_backup
-from kudu_storage.client.backup.encryption import Keys
+from kudu_storage.client.backup.encryption import Keys, has_encryption_flag, plaintext_refusal
 from kudu_storage.client.backup.manifest import FileSum, Manifest, Summer
 from kudu_storage.client.backup.metadata import Metadata, encode_metadata
 from kudu_storage.client.backup.parts import ROW_GROUP_BYTES, PartWriter
 from kudu_storage.client.backup.past import TRY_FULL, Past, check_points, continuation, require_plaintext
-from kudu_storage.client.backup.plaintext import has_encryption_flag, plaintext_refusal
 from kudu_storage.client.backup.rows import Progress, RowCount
 from kudu_storage.client.backup.snapshots import Snapshot, take_snapshots
 from kudu_storage.client.backup.staging import Staging, staging_in

@@ -12,8 +12,10 @@ from dataclasses import dataclass, field
 from typing import Any, BinaryIO, Final
 
 from kudu_storage._native.base import HEADER_BYTES, FileCipher, ServerKey
+from kudu_storage.client.admin.single_server import SingleServer
 from kudu_storage.client.backup.manifest import checksum_of
-from kudu_storage.errors import BadChecksum, BadFormat, MissingKey, WrongKey
+from kudu_storage.client.backup.snapshots import Snapshot
+from kudu_storage.errors import BadChecksum, BadFormat, ClusterError, InvalidArgument, MissingKey, WrongKey
 from kudu_storage.fs.files.key_providers import CLUSTER_KEY_VERSION, KeyProvider, WrappedKey
 
 _VERSION: Final = 2     # of the manifest, so that earlier releases refuse it as a newer one
@@ -133,3 +135,26 @@ class _Decrypted(io.RawIOBase):
         data = self._cipher.apply(self._file.read(len(buffer)), offset)
         buffer[:len(data)] = data
         return len(data)
+
+
+# -- refusing plaintext ------------------------------------------------------------------------------------------------
+# Keeps a backup from taking rows out of their encryption unasked.
+_FLAG_TIMEOUT_S: Final = 2.0
+
+
+async def has_encryption_flag(snapshot: Snapshot) -> bool:
+    """Return whether a server of the table is known to encrypt its files. Only superusers see its flags."""
+    for server in [server for tablet in snapshot.tablets[:1] for server in tablet.replicas]:
+        try:
+            flags = await SingleServer(snapshot.cluster.servers, server.address, _FLAG_TIMEOUT_S).flags(
+                names=["encrypt_data_at_rest"])
+        except ClusterError:
+            return False
+        if any(flag.value == "true" for flag in flags):
+            return True
+    return False
+
+
+def plaintext_refusal(why: str) -> InvalidArgument:
+    return InvalidArgument(f"the backup would not be encrypted, but {why}", advice=(
+        f"a key in {KEY_SOURCES}, with --full to begin a chain; or --allow_plaintext, or allow_plaintext=True"))

@@ -4,7 +4,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from enum import StrEnum
 
-from kudu_storage.client.admin.patterns import name_filter
+from kudu_storage.client.admin.arguments import name_filter
 from kudu_storage.client.backup import layout
 from kudu_storage.client.backup.chains import (
     Kind,

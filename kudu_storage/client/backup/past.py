@@ -12,8 +12,7 @@ from typing import Final, NamedTuple
 
 from kudu_storage.client.backup import layout
 from kudu_storage.client.backup.chains import Backups, StoredBackup, newest_chain, open_backup
-from kudu_storage.client.backup.encryption import NO_KEYS, Keys
-from kudu_storage.client.backup.plaintext import plaintext_refusal
+from kudu_storage.client.backup.encryption import NO_KEYS, Keys, plaintext_refusal
 from kudu_storage.client.backup.snapshots import Snapshot
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.change_watch import ChangeWatch, Checked

@@ -16,10 +16,9 @@ from kudu_storage.schema.rules import AUTO_INCREMENTING_NAME
 from kudu_storage.schema.schema import ColumnSchema, Schema
 from kudu_storage.table.sql.checked_writes import CheckedQuery, CheckedWrites, free_places
 from kudu_storage.table.sql.csv_guesses import without_guesses
-from kudu_storage.table.sql.dml.conversions import Converter
+from kudu_storage.table.sql.dml.conversions import WITH_UUID_FLAGS, Converter, TypedUuids
 from kudu_storage.table.sql.dml.parser import Change, Insert
 from kudu_storage.table.sql.dml.row_queries import RowQuery, matched_columns, row_query
-from kudu_storage.table.sql.dml.uuids import WITH_UUID_FLAGS, TypedUuids
 from kudu_storage.table.sql.evaluation import Evaluation
 from kudu_storage.table.sql.interrupts import interruptible
 from kudu_storage.table.sql.outside_values import places_without_zone

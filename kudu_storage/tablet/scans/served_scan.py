@@ -5,7 +5,7 @@
 - A scan of a list of keys is served by point reads, and so is a short range whose blocks are cached. That caches what
   at_once() needs, so later scans of neighbouring keys need no thread.
 - A scan that point reads serve in one batch is never planned: it gets no cursors and no encoder of its own.
-- A planned scan fills only a part of the block cache (cache_budget.py).
+- A planned scan fills only a part of the block cache.
 
 Not thread-safe. May not touch: sockets, the log.
 """
@@ -28,7 +28,6 @@ from kudu_storage.schema.keys import encode_key_cell
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.predicates import Predicate
 from kudu_storage.table.rankings import Ranking
-from kudu_storage.tablet.scans.cache_budget import CacheBudget
 from kudu_storage.tablet.scans.descending_scan import DescendingScan
 from kudu_storage.tablet.scans.ranked_scan import RankedScan
 from kudu_storage.tablet.scans.scan_plan import ScanPlan
@@ -46,6 +45,30 @@ from kudu_storage.tablet.stores.disk_rowset import Holdings
 from kudu_storage.tablet.stores.rows import TabletRows
 from kudu_storage.tablet.stores.schema_caches import schema_cache
 from kudu_storage.tablet.stores.view import View
+
+
+class CacheBudget:
+    """A scan that stops adding blocks to the cache once it has read a quarter of the cache's capacity from files.
+
+    More would evict what others need, and the scan's own blocks before it came by again. Repeated scans of a tablet
+    that fits still cache all of it. Each thread that takes blocks must call set_thread_caching(True) when it is done.
+    """
+
+    def __init__(self, scan: Blocks, cache_capacity_bytes: int) -> None:
+        self.schema, self._scan, self._budget_bytes = scan.schema, scan, cache_capacity_bytes // 4
+
+    def blocks(self) -> Iterator[ColumnBlock]:
+        blocks, left_bytes = iter(self._scan.blocks()), self._budget_bytes
+        while True:
+            if left_bytes < 0:
+                set_thread_caching(False)
+            _, missed_before = thread_reads()
+            if (block := next(blocks, None)) is None:
+                return
+            _, missed = thread_reads()
+            left_bytes -= missed - missed_before
+            yield block
+
 
 Form = Literal["rowwise", "padded", "columnar", "checksum"]
 # No column of a table has this name: masters refuse names with a zero byte.

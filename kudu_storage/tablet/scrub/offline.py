@@ -24,8 +24,8 @@ from kudu_storage.wal.backup.throttle import Throttle
 from kudu_storage.wal.log_files import small_faults, verdict_of
 from kudu_storage.wal.reader import list_segments
 from kudu_storage.wal.scrub.items import Item, file_identity, file_item, problem_of
+from kudu_storage.wal.scrub.log_items import stored_faults
 from kudu_storage.wal.scrub.reader import DiskReader
-from kudu_storage.wal.scrub.small_files import stored_faults
 from kudu_storage.wal.tools.verify import VerifyReport, verify
 
 

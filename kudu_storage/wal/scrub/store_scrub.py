@@ -22,10 +22,9 @@ from kudu_storage.common.protos import pb, unknown_fields
 from kudu_storage.errors import KuduStorageError, LogClosed, OutOfMemory
 from kudu_storage.fs.files.rights import Rights
 from kudu_storage.wal.scrub.items import Item, Listing, problem_of
+from kudu_storage.wal.scrub.log_items import ScrubbedLog, segment_items, small_files_item
 from kudu_storage.wal.scrub.progress import FILE, Progress, read_progress, write_progress
 from kudu_storage.wal.scrub.reader import DiskReader
-from kudu_storage.wal.scrub.segments import ScrubbedLog, segment_items
-from kudu_storage.wal.scrub.small_files import small_files_item
 from kudu_storage.wal.scrub_options import ScrubOptions
 
 _log = get_logger(__name__)

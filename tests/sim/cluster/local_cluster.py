@@ -18,7 +18,7 @@ from kudu_servers.local import probes
 from kudu_servers.local.cluster import LocalCluster
 from kudu_servers.local.engines import GivenFlags, arguments_of
 from kudu_servers.local.layout import LocalServer
-from kudu_storage.cli.online import master_process
+from kudu_storage.cli.online import masters as master_process
 from kudu_storage.client.admin.single_server import SingleServer
 from kudu_storage.client.cluster.access import connection_options
 from kudu_storage.client.cluster.addresses import parse_addresses

@@ -17,7 +17,7 @@ AREAS = {
     "durability": ("consensus/member/{metadata,log_port}", "consensus/raft/durability",
                    "kudu_storage/wal/log_{inspection,recovery}", "kudu_storage/tablet/stores/metadata",
                    "kudu_storage/fs/blocks/container"),
-    "log GC": ("kudu_storage/tablet/replica/replicated/{log_retention,log_start}", "kudu_storage/wal/log_gc"),
+    "log GC": ("kudu_storage/tablet/replica/replicated/log_retention", "kudu_storage/wal/log_gc"),
     "retries": ("kudu_storage/client/cluster/{writer,retry_policy,request_ids,attempts,write_order}",
                 "kudu_storage/tablet/replica/replicated/results_file"),
     "elections": ("consensus/raft/{vote_protocol,election}", "kudu_servers/tablet_manager/tombstone"),

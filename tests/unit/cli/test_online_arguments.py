@@ -9,9 +9,7 @@ import pytest
 
 from kudu_storage.cli.online.cluster_names import masters_of, read_maps
 from kudu_storage.cli.progress import RowProgress
-from kudu_storage.client.admin.json_predicates import read_predicates
-from kudu_storage.client.admin.json_values import cells_of, read_array
-from kudu_storage.client.admin.patterns import name_filter
+from kudu_storage.client.admin.arguments import cells_of, name_filter, read_array, read_predicates
 from kudu_storage.client.admin.table_description import hash_levels, read_table
 from kudu_storage.client.cluster.partitioning import HashLevel
 from kudu_storage.errors import ClusterError, InvalidArgument, NotFound

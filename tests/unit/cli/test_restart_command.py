@@ -8,10 +8,9 @@ import signal
 
 import pytest
 
-from kudu_storage.cli.online.restart_command import commands_for, run_command
+from kudu_storage.cli.online.restarts import commands_for, run_command
 from kudu_storage.client.admin.health import SurveyedServer
-from kudu_storage.client.admin.restarts.names import servers_named
-from kudu_storage.client.admin.restarts.rolling import Target
+from kudu_storage.client.admin.restarts.rolling import Target, servers_named
 from kudu_storage.client.cluster.addresses import Address
 from kudu_storage.errors import KuduStorageError
 

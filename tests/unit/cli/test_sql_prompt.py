@@ -19,8 +19,7 @@ import kudu_storage.client as kudu
 from kudu_servers.local import LocalCluster
 from kudu_storage import Tablet
 from kudu_storage.cli.sql import dot_commands
-from kudu_storage.cli.sql.completion import completions
-from kudu_storage.cli.sql.names import Names
+from kudu_storage.cli.sql.completion import Names, completions
 from kudu_storage.cli.sql.script_text import lines_of, read_lines
 from kudu_storage.cli.sql.statements import statements_in
 from kudu_storage.cli.sql.terminal_text import vertical_pages

@@ -15,7 +15,7 @@ import kudu_storage.client as kudu
 from kudu_storage import Tablet
 from kudu_storage._native.base import float_text
 from kudu_storage._native.rows import converted
-from kudu_storage.client.admin.json_values import cells_of
+from kudu_storage.client.admin.arguments import cells_of
 from kudu_storage.client.cluster.tables import TableInfo
 from kudu_storage.client.open_table import OpenTable
 from kudu_storage.errors import InvalidArgument, KuduInvalidArgument

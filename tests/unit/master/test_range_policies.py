@@ -12,9 +12,8 @@ from kudu_servers.local.tables import schema_of
 from kudu_servers.master.rules.forgetting import forgotten_before, with_forgotten_before
 from kudu_servers.master.rules.range_policies import set_policy, stored_policy
 from kudu_servers.master.rules.refusals import MasterRefusal
-from kudu_storage.client.admin.ranges.periods import UNITS
 from kudu_storage.client.admin.ranges.planner import Planner
-from kudu_storage.client.admin.ranges.policy import parse_policy
+from kudu_storage.client.admin.ranges.policy import UNITS, parse_policy
 from kudu_storage.common.protos import pb
 from kudu_storage.common.times import utc_text
 from kudu_storage.schema.partition import PartitionSchema

@@ -22,8 +22,8 @@ from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.errors import InvalidArgument, NoSpace
 from kudu_storage.tablet.scrub.tablets import tablet_listing
 from kudu_storage.wal.scrub.items import problem_of
+from kudu_storage.wal.scrub.log_items import segment_items
 from kudu_storage.wal.scrub.reader import DiskReader
-from kudu_storage.wal.scrub.segments import segment_items
 from kudu_storage.wal.tools.verify import verify
 
 KEY = bytes(range(32))

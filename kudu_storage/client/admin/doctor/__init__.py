@@ -8,6 +8,6 @@
     tablets       the findings about tablet servers and tablets that ksck finds unhealthy       pure
     catalog       the findings about a catalog that lacks what the tablet servers have          pure
     servers       the findings about disks, certificates and states of servers that respond     pure
-    privileges    the findings about a policy that is not in effect everywhere                  pure
+    security      the findings about encryption and privileges that leave gaps                  pure
     redundancy    the findings about probes, connections between servers, and locations         pure
 """

@@ -12,11 +12,10 @@ from typing import Final
 
 from kudu_storage.client.admin.advice import Step, listed
 from kudu_storage.client.admin.doctor.catalog import catalog_findings
-from kudu_storage.client.admin.doctor.encryption import encryption_findings
 from kudu_storage.client.admin.doctor.findings import Evidence, Finding
 from kudu_storage.client.admin.doctor.masters import master_findings
-from kudu_storage.client.admin.doctor.privileges import privilege_findings
 from kudu_storage.client.admin.doctor.redundancy import redundancy_findings
+from kudu_storage.client.admin.doctor.security import encryption_findings, privilege_findings
 from kudu_storage.client.admin.doctor.servers import server_findings, unchecked_findings
 from kudu_storage.client.admin.doctor.tablets import tablet_findings
 from kudu_storage.client.admin.health import TIME_SOURCE, UNUSUAL, Report, ServerHealth, compare_clocks

@@ -5,8 +5,8 @@ from typing import Final
 
 from kudu_storage.client.admin.advice import Command, Step, listed
 from kudu_storage.client.admin.doctor.findings import Evidence, Finding, tables_named
-from kudu_storage.client.admin.doctor.privileges import POLICY_FLAG
 from kudu_storage.client.admin.doctor.scrubs import scrub_findings
+from kudu_storage.client.admin.doctor.security import POLICY_FLAG
 from kudu_storage.client.admin.health import SurveyedServer
 from kudu_storage.common.certificate_expiry import expiry_warning
 from kudu_storage.common.protos import pb
@@ -101,7 +101,7 @@ def _failed_reloads(evidence: Evidence) -> Iterator[Finding]:
     addresses: dict[tuple[str, str], list[str]] = defaultdict(list)
     for uuid, health in evidence.health.items():
         for failure in health.reload_failures.items():
-            if failure[0] != POLICY_FLAG:       # privileges.py reports that as an error
+            if failure[0] != POLICY_FLAG:       # security.py reports that as an error
                 addresses[failure].append(evidence.servers[uuid].address)
     for (name, error), found in sorted(addresses.items()):
         yield Finding(f"On {listed(found)}, {name} cannot be reloaded, so the last good version is in use: "

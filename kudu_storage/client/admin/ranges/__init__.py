@@ -1,6 +1,5 @@
 """Range policies, which add a table's range partitions ahead of time and drop the expired ones (docs/retention.md).
 
-    periods     hours, days, weeks, months and years in a time zone (pure)
-    policy      a policy and its configuration properties (pure)
+    policy      a policy, its periods and its configuration properties (pure)
     planner     which ranges to add and to drop (pure; the master uses it too)
 """

@@ -8,7 +8,7 @@ the same however it is written. SQL has three rules of its own:
 - A time without a zone is in the connection's TimeZone, as it is in a WHERE clause. That is UTC unless it was set.
   Until then, only the statement's own text may have such a time on a machine that is not in UTC.
 """
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Iterator
 from typing import Any, Final
 
 lazy from pyarrow import compute
@@ -20,13 +20,42 @@ from kudu_storage.schema.arrow_types import PER_SECOND, UTC_NAMES
 from kudu_storage.schema.cell_rules import DAYS
 from kudu_storage.schema.plain_values import NO_ZONE, OUTSIDE_CALENDAR
 from kudu_storage.schema.schema import ColumnSchema
-from kudu_storage.table.sql.dml.uuids import uuid_texts
 from kudu_storage.table.sql.sql_text import literal
 from kudu_storage.table.sql.sql_text.columns import sql_type
 lazy from kudu_storage.table.row_files.cells import arrow_type, faults_at, parsed
 lazy from kudu_storage.table.row_files.notation import BLANKS, unsure_number
 lazy from kudu_storage.table.row_files.options import ReadOptions
 
+# -- UUIDs -------------------------------------------------------------------------------------------------------------
+# Tells a query's UUIDs from its text, for BINARY columns. DuckDB exports both to Arrow as strings. Its setting for
+# exact Arrow types would also change the results of other connections. So the query returns a flag for each of its
+# columns, and the text of a UUID is wrapped in a struct, which the Converter knows.
+WITH_UUID_FLAGS: Final = "*, typeof(COLUMNS(*)) = 'UUID'"
+_FIELD: Final = "the text of a UUID"
+
+
+class TypedUuids:
+    """The result of a query that has selected WITH_UUID_FLAGS, without them. Only its batches have the structs."""
+
+    def __init__(self, reader: Any) -> None:
+        self._reader = reader
+        self.schema = import_pyarrow().schema(list(reader.schema)[:len(reader.schema) // 2])
+
+    def __iter__(self) -> Iterator[Any]:
+        arrow, names = import_pyarrow(), self.schema.names
+        for batch in filter(len, self._reader):
+            arrays = batch.columns
+            yield arrow.RecordBatch.from_arrays(
+                [arrow.StructArray.from_arrays([values], [_FIELD]) if is_uuid[0].as_py() else values
+                 for values, is_uuid in zip(arrays, arrays[len(names):], strict=False)], names)
+
+
+def uuid_texts(values: Any) -> Any:
+    """Return the strings of an array that TypedUuids has wrapped, and None for any other."""
+    return values.field(0) if values.type.num_fields == 1 and values.type.field(0).name == _FIELD else None
+
+
+# -- conversions -------------------------------------------------------------------------------------------------------
 _SECONDS_PER_DAY: Final = 86_400
 _EXACT_INTEGER_MAX: Final = 2**53 - 1
 _MORE_THAN_15_DIGITS: Final = r"^-?[0.]*[1-9](\.?\d){14}[\d.]*[1-9]"

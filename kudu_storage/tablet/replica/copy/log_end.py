@@ -1,10 +1,14 @@
-"""Where the log of a replica ends whose files may be set aside, so that its peers can be asked. Does blocking I/O."""
+"""Finds where the log of a stopped replica ends, or of one whose files may be set aside. Does blocking I/O."""
 from typing import Any, Final, NamedTuple
 
 from kudu_storage._native.base import Disk
+from kudu_storage.common.opid import OpId
 from kudu_storage.fs.files import kinds
 from kudu_storage.fs.files.checked_json import load_record, replace_record
+from kudu_storage.fs.files.layout import TabletFiles
 from kudu_storage.wal.fill.acknowledged import evidence_of, last_acknowledged
+from kudu_storage.wal.log import Log
+from kudu_storage.wal.reader import list_segments
 
 Operation = tuple[int, int, int]        # term, index and timestamp
 _ANY_TIME: Final = (1 << 64) - 1        # Such an operation is compared by its term and index alone.
@@ -35,3 +39,11 @@ def read_log_end(copy: str) -> LogEnd | None:
 
 def _parsed(value: Any) -> LogEnd:
     return LogEnd(*((int(term), int(index), int(at)) for term, index, at in (value["applied"], value["last"])))
+
+
+def last_logged_op_id(files: TabletFiles) -> OpId | None:
+    """Return the last OpId in the replica's log, or None if it has none. Raises CorruptionError or DiskError."""
+    if files.log_dir is None or not list_segments(files.log_dir):
+        return None
+    with Log.open(files.log_dir, read_only=True) as log:
+        return log.last if log.last.index else None

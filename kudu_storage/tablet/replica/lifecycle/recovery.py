@@ -1,8 +1,9 @@
 """Tablet bootstrap after log replay: build the tablet's stores and apply the operations that have no COMMIT."""
+import contextlib
 import os
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 
-from kudu_storage._native.base import system_us
+from kudu_storage._native.base import Disk, system_us
 from kudu_storage._native.tablet import LoggedWrites
 from kudu_storage.common.background.deferred_logging import get_logger
 from kudu_storage.common.hybrid_time import to_micros
@@ -10,6 +11,7 @@ from kudu_storage.common.opid import OpId
 from kudu_storage.common.protos import pb
 from kudu_storage.errors import Unsupported
 from kudu_storage.fs.superblock import Superblock
+from kudu_storage.tablet.bootstrap.log.generation import Generation, generation_file
 from kudu_storage.tablet.bootstrap.recovered_rows import PendingOperation, RecoveredRows
 from kudu_storage.tablet.bootstrap.rowsets_on_disk import (
     age_of_history,
@@ -19,7 +21,6 @@ from kudu_storage.tablet.bootstrap.rowsets_on_disk import (
     newest_flushed,
 )
 from kudu_storage.tablet.bootstrap.superblock_age import require_current_superblock
-from kudu_storage.tablet.replica.lifecycle.log_link import TabletLogLink
 from kudu_storage.tablet.stores.auto_increment import flushed_counter
 from kudu_storage.tablet.stores.flushed import with_store
 from kudu_storage.tablet.stores.history import HistoryAge, KeptHistory, mark_by_age
@@ -32,8 +33,48 @@ from kudu_storage.tablet.stores.view import MemStore, View
 from kudu_storage.tablet.writes.log_messages import alter_commit, alter_schema, no_op_commit, outdated_alter_commit
 from kudu_storage.wal.log import Log
 
-NO_OP, WRITE_OP, ALTER_SCHEMA_OP, CHANGE_CONFIG_OP = 1, 3, 4, 5
 _log = get_logger(__name__)
+
+
+# Ties an open tablet's superblocks to its log, so that replay can tell an older one (superblock_age.py).
+class TabletLogLink:
+    """Implements metadata.LogLink. `superblock` is the one on which bootstrap has succeeded. Raises DiskError."""
+
+    def __init__(self, rows: TabletRows, superblock: pb.TabletSuperBlockPB, log_directory: str, disk: Disk) -> None:
+        self._rows, self._disk = rows, disk
+        self._file = generation_file(log_directory)
+        logged, own = Generation.of_file(self._file), Generation.of_superblock(superblock)
+        if logged.number > own.number or logged.is_after(superblock):
+            self._file.write(own.number, disk, details=own.stores)      # The log had all that this superblock lacks.
+        elif own.number and logged != own:
+            self.note_durable(superblock)
+
+    def needed_from(self, superblock: pb.TabletSuperBlockPB) -> int:
+        end = self._rows.applied_index + 1      # First, so that the view's stores have all operations below it.
+        return min([end, *filter(None, _first_unflushed_indexes(self._rows.view, superblock))])
+
+    def note_durable(self, superblock: pb.TabletSuperBlockPB) -> None:
+        generation = Generation.of_superblock(superblock)
+        with contextlib.suppress(OSError):      # An earlier generation is harmless.
+            self._file.write(generation.number, self._disk, sync=False, details=generation.stores)
+
+
+def _first_unflushed_indexes(view: View, superblock: pb.TabletSuperBlockPB) -> Iterator[int | None]:
+    """Yield the lowest index in each store of the view that the superblock does not record as flushed."""
+    durable = {rowset.id: rowset.last_durable_dms_id for rowset in superblock.rowsets}
+    for memory in view.memory:
+        if memory.id > superblock.last_durable_mrs_id:
+            yield memory.rows.min_log_index
+    for flushed in view.flushed:
+        for changes, dms_id in ((flushed.disk.flushing, flushed.flushing_dms_id),
+                                (flushed.disk.memory, flushed.store.dms_id)):
+            if changes is not None and dms_id is not None and dms_id > durable.get(flushed.id, dms_id):
+                yield changes.min_log_index
+    for store in (*(view.outputs.of_memory or ()), *view.outputs.of_rowsets):
+        yield store.memory.min_log_index
+
+
+NO_OP, WRITE_OP, ALTER_SCHEMA_OP, CHANGE_CONFIG_OP = 1, 3, 4, 5
 
 
 def rows_of(superblock: Superblock, recovered: RecoveredRows, metadata: TabletMetadata, log: Log, *,

@@ -18,15 +18,43 @@ from typing import Final
 from kudu_storage._native.base import Disk
 from kudu_storage._native.tablet import WriteResults
 from kudu_storage.errors import NoSpace, TabletFailed
+from kudu_storage.fs.files.checked_json import load_record, replace_record
+from kudu_storage.fs.files.kinds import LOG_START
 from kudu_storage.fs.files.layout import segment_name
-from kudu_storage.tablet.replica.replicated.log_start import write_log_start
 from kudu_storage.tablet.replica.replicated.results_file import results_bytes, write_results
 from kudu_storage.tablet.stores.rows import IN_FLIGHT_OWNER, TabletRows
 from kudu_storage.wal.anchors import Anchor, AnchorKind
 from kudu_storage.wal.log import Log
-from kudu_storage.wal.reader import open_segment
+from kudu_storage.wal.manifest import record_start
+from kudu_storage.wal.reader import list_segments, open_segment
 from kudu_storage.wal.retention import GcPlan
 
+
+# -- the record of the first segment -----------------------------------------------------------------------------------
+# Makes log GC atomic when the deleted segments contain a schema change. Segments are removed one by one. A crash in
+# between could leave a log that begins after the change but has the old columns in its first header, and cannot be
+# replayed. So a hidden file first records where the log is to begin, and the next start finishes the GC. The file stays
+# valid as long as the directory exists.
+def write_log_start(log_directory: str, sequence: int, disk: Disk) -> None:
+    """Durably record the first segment to retain. Raises DiskError or a subclass."""
+    replace_record(LOG_START, LOG_START.path(log_directory), sequence, disk)
+
+
+def finish_collection(log_directory: str, disk: Disk) -> None:
+    """Finish an interrupted log GC, before the log is opened. Raises CorruptionError, DiskError."""
+    if (start := load_record(LOG_START, LOG_START.path(log_directory), int, "the record of the log's start")) is None:
+        return
+    paths = {segment.sequence: segment.path for segment in list_segments(log_directory) if segment.sequence is not None}
+    # Otherwise it was finished long ago, or the log is corrupt and must stay as it is.
+    if start in paths and start > min(paths):
+        record_start(log_directory, start, 0, disk)
+        for sequence in sorted(paths):
+            if sequence < start:
+                disk.sync_dir(log_directory)    # the file and each removal are durable before the next
+                disk.unlink(paths[sequence])
+
+
+# -- retention ---------------------------------------------------------------------------------------------------------
 PEERS_OWNER: Final = "peers that lag"
 SCHEMA_OWNER: Final = "a schema change"
 REPLACED_OWNER: Final = "replaced operations"

@@ -32,7 +32,7 @@ from kudu_storage.tablet.replica.lifecycle.recovery import (
     log_lost_alteration,
     rows_of,
 )
-from kudu_storage.tablet.replica.replicated.log_start import finish_collection
+from kudu_storage.tablet.replica.replicated.log_retention import finish_collection
 from kudu_storage.tablet.replica.replicated.results_file import read_results
 from kudu_storage.tablet.stores.auto_increment import stored_counter
 from kudu_storage.tablet.stores.limits import RowLimits

@@ -21,8 +21,7 @@ from kudu_storage.tablet.replica.copy.held_files import FileHolder, HeldFiles
 from kudu_storage.tablet.replica.lifecycle.open_checks import check_group, check_superblock
 from kudu_storage.tablet.replica.replicated.log_applier import LogApplier
 from kudu_storage.tablet.replica.replicated.log_retention import KeptLog
-from kudu_storage.tablet.replica.replicated.losses import Adviser, has_peers, record_unsynced_loss
-from kudu_storage.tablet.replica.replicated.lost_tail import LostTail
+from kudu_storage.tablet.replica.replicated.losses import Adviser, LostTail, has_peers, record_unsynced_loss
 from kudu_storage.tablet.replica.replicated.recovery import prepare_log_directory, recover_replica
 from kudu_storage.tablet.replica.replicated.results_file import results_bytes
 from kudu_storage.tablet.stores.disk_rowset import BATCH_ROWS

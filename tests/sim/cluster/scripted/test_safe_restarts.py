@@ -13,7 +13,7 @@ from support.servers.steady_writer import SteadyWriter
 from support.waiting import wait_until
 
 from kudu_servers.local.tables import create_table
-from kudu_storage.cli.online import restart_command
+from kudu_storage.cli.online import restarts as restart_command
 from sim.cluster.local_cluster import SimulatedCluster
 from sim.cluster.probes import get_text, probe
 from sim.cluster.scripted.test_doctor import KEY
