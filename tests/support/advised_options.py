@@ -4,7 +4,6 @@ from __future__ import annotations
 import functools
 import re
 from collections.abc import Iterator, Sequence
-from importlib import import_module
 
 import click
 
@@ -37,8 +36,8 @@ def commands() -> dict[str, click.Command]:
 def options_of(name: str) -> frozenset[str]:
     """The spellings that a command accepts."""
     command, names = commands()[name], {"--help"}
-    if module := getattr(command, "_flags_module", None):
-        names |= {f"--{no}{flag.name}" for flag in import_module(module).FLAGS for no in ("", "no")}
+    if flags := getattr(command, "_flags", None):
+        names |= {f"--{no}{flag.name}" for flag in flags() for no in ("", "no")}
         names |= {"--flagfile", "--fromenv", "--tryfromenv"}
     for option in command.params:
         names |= {*option.opts, *option.secondary_opts}
