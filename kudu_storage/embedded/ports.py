@@ -1,4 +1,4 @@
-"""What transactions and SQL use of the `Tablet` that has made them. A program's subclass may override these methods."""
+"""What transactions and SQL use of the `Tablet` that has made them."""
 from collections.abc import Sequence
 from typing import Any, Protocol
 

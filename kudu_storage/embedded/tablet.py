@@ -11,7 +11,7 @@ from functools import partial
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Never, Self
 
-from kudu_storage._native.base import Disk, finalizer
+from kudu_storage._native.base import Disk
 from kudu_storage._native.rows import RowBatch, plain_cells
 from kudu_storage.common.arguments import bounded, seconds, text
 from kudu_storage.common.background.deferred_logging import get_logger
@@ -343,10 +343,6 @@ class Tablet(BlockingTable["Scanner", WriteOperation], Scannable):
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None,
                  trace: TracebackType | None) -> None:
         self._backend.close(None if kind is None or is_clean_exit(error) else kind.__name__)
-
-    @finalizer
-    def __del__(self) -> None:
-        """Do nothing, because the backend has the finalizer. A subclass's finalizer may call this one."""
 
     def __reduce__(self) -> tuple[Any, ...]:
         return unpickled, self._backend.arguments_to_pickle()

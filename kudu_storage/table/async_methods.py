@@ -338,13 +338,7 @@ class AsyncTableMethods[Scanner: AsyncScannerProtocol](AsyncRowWrites[Scanner]):
         async def write() -> Any:
             return summary(await self._apply_arrow(data, op, on_error, timeout, error_limit), on_error)
 
-        async def call_override() -> Any:
-            report = await self.apply_arrow(data, op, on_error=on_error, timeout=timeout, error_limit=error_limit)
-            return summary(report, on_error)
-
-        # A program's own apply_arrow() sees every frame. It takes the place in the queue when it calls this class's.
-        is_inherited = getattr(self.apply_arrow, "__code__", None) is AsyncTableMethods.apply_arrow.__code__
-        return self._in_turn(write, timeout) if is_inherited else call_override()
+        return self._in_turn(write, timeout)
 
     async def _change(self, op: RowOp, where: Predicates, values: Mapping[str, Any] | None,
                       timeout: Duration | None) -> int:

@@ -36,7 +36,7 @@ _is_automatic = ContextVar("is_automatic_log_gc", default=False)
 
 @contextlib.contextmanager
 def automatic_gc() -> Iterator[None]:
-    """Mark this thread's log GC as automatic. It may pass through a subclass's gc(), which has no arguments."""
+    """Mark this thread's log GC as automatic. It then inspects old segments only as far as it needs to."""
     token = _is_automatic.set(True)
     try:
         yield

@@ -45,8 +45,6 @@ class FollowedLog(Protocol):
     mutex: threading.RLock
 
     @property
-    def public(self) -> object: ...
-    @property
     def reading(self) -> LogReading: ...
     @property
     def writer(self) -> LogWriter: ...
@@ -74,7 +72,6 @@ class LogFollower(Iterator[Entry], AsyncIterator[Entry]):
 
     def __init__(self, log: FollowedLog, from_index: int | None, timeout: Duration | None) -> None:
         self._log: FollowedLog | None = log     # None: ended
-        self._kept_alive = log.public
         self._from_index = from_index
         self._timeout = seconds_of(timeout)
         self._index = 0                         # of the next entry; 0: not begun
@@ -87,7 +84,7 @@ class LogFollower(Iterator[Entry], AsyncIterator[Entry]):
 
     def close(self) -> None:
         """Release the log. Further iteration ends at once."""
-        self._log = self._kept_alive = self._now = self._source = None
+        self._log = self._now = self._source = None
         self._part.clear()
 
     async def aclose(self) -> None:

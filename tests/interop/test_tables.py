@@ -413,35 +413,3 @@ async def test_rows_that_could_not_be_converted_are_not_skipped_by_the_position(
     with pytest.raises(InvalidArgument):
         await table.result(second.to_objects(Item))
     assert await table.result(table.target.scan(columns="id").resume(second.position).read_all_tuples()) == [(2,), (3,)]
-
-
-@on_every_table
-async def test_a_scanners_reads_go_through_the_methods_that_a_subclass_overrides(table):
-    await table.insert_many([(1, "a"), (2, "b")])
-    kind, calls = type(table.target.scanner()), []
-
-    def overridden(name):
-        return lambda self: calls.append(name) or getattr(kind, name)(self)
-
-    own = type("Own", (kind,), {name: overridden(name) for name in ("to_arrow", "blocks", "xbatches", "__aiter__")})
-    for read, expected in ({"to_arrow": "to_arrow blocks", "read_all_tuples": "xbatches", "to_dicts": "__aiter__"}
-                           if table.is_async else {"to_dicts": "to_arrow"}).items():
-        (scanner := table.target.scanner()).__class__ = own
-        calls.clear()
-        assert len(await table.result(getattr(scanner, read)())) == 2 and calls == expected.split()
-
-
-def test_an_override_of_apply_arrow_sees_every_frame(tmp_path):
-    seen = []
-
-    class Audited(AsyncTablet):
-        async def apply_arrow(self, data, op="upsert", **options):
-            seen.append(op)
-            return await super().apply_arrow(data, op, **options)
-
-    async def main():
-        async with Audited.open(tmp_path, create=SCHEMA) as tablet:
-            return await asyncio.gather(tablet.insert_arrow(frame(1)), tablet.upsert_arrow(frame(1, 2)),
-                                        tablet.delete_arrow(frame(2).select(["id"])))
-
-    assert (asyncio.run(main()), seen) == ([1, 2, 1], ["insert", "upsert", "delete"])

@@ -45,11 +45,12 @@ class Staging(Protocol):
     def close(self) -> None: ...
 
 
-class TabletIdentity(Protocol):
-    """The members of `Tablet` that other calls report or check. A program's subclass may override them."""
-
+class TabletBackend(Protocol):
     path: str
     tablet_id: str
+    roots: ServerRoots
+    front: Callable[[], object] | None = None       # a weak reference to its Tablet
+    _key_ranges: KeyRanges | None = None
 
     @property
     def schema(self) -> Schema: ...
@@ -57,13 +58,6 @@ class TabletIdentity(Protocol):
     def table_name(self) -> str: ...
     @property
     def version_column(self) -> str | None: ...
-
-
-class TabletBackend(TabletIdentity, Protocol):
-    roots: ServerRoots
-    front: Callable[[], TabletIdentity | None] | None = None        # a weak reference to its Tablet
-    _key_ranges: KeyRanges | None = None
-
     @property
     def log(self) -> Log: ...
     @property
@@ -112,14 +106,9 @@ class TabletBackend(TabletIdentity, Protocol):
         """This backend, or None if it is read-only."""
         return None
 
-    @property
-    def public(self) -> TabletIdentity:
-        """The `Tablet` that holds this backend, or else the backend itself."""
-        return self if self.front is None or (tablet := self.front()) is None else tablet
-
     def keeping[T](self, made: T) -> T:
         """Keep the `Tablet` alive as long as this object. A program may close or delete it when it is dropped."""
-        vars(made)["_kept_tablet"] = self.public
+        vars(made)["_kept_tablet"] = self.front and self.front()
         return made
 
     def refusal(self, what: str) -> KuduStorageError:
@@ -136,7 +125,7 @@ class TabletBackend(TabletIdentity, Protocol):
     @property
     def known_name(self) -> str:
         """The table's name as this process last saw it."""
-        return self.public.table_name
+        return self.table_name
 
     def limited(self, timeout: Duration | None) -> AbstractContextManager[None]:
         """Return a block in which all waits for the owner share one timeout."""

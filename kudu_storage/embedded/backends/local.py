@@ -61,7 +61,7 @@ class LocalTabletBackend(InProcessBackend, WritableTabletBackend):
 
     @property
     def version_column(self) -> str | None:
-        return version_column_name(self.public.schema, self.leader.version_column_id)
+        return version_column_name(self.schema, self.leader.version_column_id)
 
     def refresh(self) -> None:
         self.rows.require_usable()
@@ -137,7 +137,7 @@ class LocalTabletBackend(InProcessBackend, WritableTabletBackend):
         """Begin to expire rows, unless that has begun. Returns the column's id, which overrides its name if given."""
         self.leader.require_writable()
         if column_id is None:
-            column_id = ttl.column_in(self.public.schema).id
+            column_id = ttl.column_in(self.schema).id
             assert column_id is not None
         if (expiry := self._expiry) is None:
             expiry = Expiry(self.leader, self.maintenance, column_id, ttl.seconds)
@@ -185,9 +185,8 @@ class LocalTabletBackend(InProcessBackend, WritableTabletBackend):
         return self.maintenance.compact(CompactionPolicy(budget_bytes=budget))
 
     def stats(self) -> dict[str, Any]:
-        tablet = self.public
         return {
-            "tablet_id": tablet.tablet_id, "table": tablet.table_name, "path": tablet.path, "term": self.leader.term,
+            "tablet_id": self.tablet_id, "table": self.table_name, "path": self.path, "term": self.leader.term,
             "in_flight": self.leader.in_flight, "applied_timestamp": self.rows.applied_timestamp,
             "history_mark": self.rows.history_mark, **self._store_stats(),
             "data_dirs": self.maintenance.data_dirs(), "rows": self.rows.counts(), "log": self.log.stats(),

@@ -163,7 +163,7 @@ def open_local[User: Closable](user_of: Callable[[LocalTabletBackend], User], ro
             raise
         try:
             if wanted is not None:
-                check_same(backend.public.schema, wanted, backend.path)
+                check_same(backend.schema, wanted, backend.path)
             backend.require_version_column(options.get("version_column"))
             if (ttl := Ttl.of(options.get("ttl"))) is not None:
                 backend.expire_by(ttl)

@@ -34,8 +34,7 @@ class _NotGiven:
         return "DEFAULT"
 
 
-# An option that was left out is not passed on: a subclass's create() may have a default of its own, and the owner of a
-# shared tablet may run a release that does not know the option.
+# An option that was left out is not passed on, so that the part which takes it applies its own default.
 DEFAULT: Final[Any] = _NotGiven()
 
 

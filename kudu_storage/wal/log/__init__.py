@@ -106,7 +106,6 @@ class Log(LogAppender):
     anchors: AnchorRegistry
 
     def __init__(self, backend: LogBackend) -> None:
-        self._overrides_first_index = type(self).first_index is not Log.first_index
         self._backend, self._path = backend, backend.path
         # Only a local backend sets this and `_writer`, with which the most frequent calls go straight to native code.
         self._find: Callable[[int], Entry | None] = lambda index: None
@@ -277,10 +276,7 @@ class Log(LogAppender):
 
     def _close_for_task(self, timeout: float | None, *, is_quiet: bool) -> None:
         """With `is_quiet`, dropped entries are only logged, so that they do not mask another exception."""
-        if timeout is None:     # A program's subclass may not have the argument.
-            self.close()
-        else:
-            self.close(timeout=timeout)
+        self.close(timeout=timeout)
 
     def __enter__(self) -> Self:
         return self

@@ -60,30 +60,13 @@ lazy from kudu_storage.wal.scrub_options import RunningScrub
 lazy from kudu_storage.wal.shared.positions import SharedPositions
 
 
-class Overridable(Protocol):
-    """The members of `Log` that are also steps of other calls. A program's subclass may override them."""
-
-    @property
-    def first_index(self) -> int: ...
-    @property
-    def last(self) -> OpId: ...
-    @property
-    def durable(self) -> OpId: ...
-    def get(self, index: int) -> Entry: ...
-    def consumers(self) -> dict[str, ConsumerLag]: ...
-    def flush(self) -> None: ...
-    def gc(self) -> GcResult: ...
-    def close(self, *, timeout: Duration | None = None) -> None: ...
-
-
-class Front(Overridable, Protocol):
+class Front(Protocol):
     """A `Log`, with the attributes by which `append()` and `get()` reach native code without calling the backend."""
 
     anchors: AnchorRegistry
     _writer: LogWriter
     _joined: Any
     _waits_for_room: bool
-    _overrides_first_index: bool
     _find: Callable[[int], Entry | None]
 
 
@@ -210,7 +193,6 @@ class WritableBackend(FileBackend):
     """A backend with a writer: that of a local log, or this process's part of a shared one."""
 
     scrub: RunningScrub | None = None       # of the store that the log belongs to
-    _asks_first_index = False               # A program's subclass may hide entries that a kept extent has.
     _closed_segments: ClosedSegments
     _finalizer: Finalizer
 
@@ -222,16 +204,10 @@ class WritableBackend(FileBackend):
         self.reading, self.writer = reading, reading.writer
         self.mutex = mutex                      # guards the list of segments, log GC and truncation
         self.anchors, self.archive, self.positions = anchors, archive, positions
-        self._front: Callable[[], Front | None] = lambda: None      # a weak reference, once it is attached
         self._stop_gc = Gate()
         self._anchor_record: AnchorRecord | None = None     # of a log that is collected without being asked
         self._awaiting = Awaiting(self.writer)
         self._changing = False                  # under the mutex: its holder changes the files
-
-    @property
-    def public(self) -> Overridable:
-        """The attached log, through which a step calls what a program may have overridden, or else this backend."""
-        return self if (log := self._front()) is None else log
 
     def writable(self, what: str = "this call") -> WritableBackend:
         return self
@@ -248,7 +224,7 @@ class WritableBackend(FileBackend):
 
                 start_scrub(self, scrub)
             except BaseException:
-                self.public.close()
+                self.close()
                 raise
         _open_logs.add(self)
 
@@ -302,7 +278,7 @@ class WritableBackend(FileBackend):
         self.writer.raise_if_lost()
 
     def flush_at_exit(self) -> None:
-        self.public.flush()
+        self.flush()
 
     def sync(self) -> None:
         with self.mutex:
@@ -342,10 +318,10 @@ class WritableBackend(FileBackend):
             pending = [f.bytes for f in segments if not f.is_open and f.sequence > self.archive.archived]
             state["archive"] = {"pending_segments": len(pending), "pending_bytes": sum(pending), **archive}
         return {
-            "path": self.path, "last": str(self.writer.last), "durable": str(self.public.durable),
-            "first_index": self.public.first_index, "segments": len(segments), "cut_bytes": self._recovered.cut_bytes,
+            "path": self.path, "last": str(self.writer.last), "durable": str(self.durable),
+            "first_index": self.first_index, "segments": len(segments), "cut_bytes": self._recovered.cut_bytes,
             "closed_bytes": sum(f.bytes for f in segments if not f.is_open), "anchors": len(self.anchors), **state,
-            "consumers": {name: lag._asdict() for name, lag in self.public.consumers().items()},
+            "consumers": {name: lag._asdict() for name, lag in self.consumers().items()},
             **({} if self.scrub is None else {"scrub": self.scrub.stats()}),
         }
 
@@ -361,7 +337,7 @@ class WritableBackend(FileBackend):
         return self.reading.get(self.start_index(index, written), self.view)
 
     def entry_range(self, from_index: int | None, max_bytes: int | str | None) -> tuple[Source, int, int, int | None]:
-        def view(_kept_alive: object = self._front()) -> tuple[dict[str, Any], SegmentList]:
+        def view() -> tuple[dict[str, Any], SegmentList]:
             return self.view()
 
         self.require_open()
@@ -371,9 +347,9 @@ class WritableBackend(FileBackend):
 
     def start_index(self, from_index: int | None, written: int) -> int:
         """Return the index at which a read begins. Raises as `Log.read()`."""
-        if not self._asks_first_index and self.reading.is_known(from_index, written):
+        if self.reading.is_known(from_index, written):
             return from_index
-        return self._checked_start(from_index, self.public.first_index, written)
+        return self._checked_start(from_index, self.first_index, written)
 
     def tail(self, from_index: int | None, timeout: Duration | None) -> LogFollower:
         return LogFollower(self, from_index, timeout)
@@ -396,7 +372,7 @@ class WritableBackend(FileBackend):
 
     # -- consumers -----------------------------------------------------------------------------------------------------
     def consumers(self) -> dict[str, ConsumerLag]:
-        return lags_of(self.positions.files(), self.public.first_index, self.writer.written_index)
+        return lags_of(self.positions.files(), self.first_index, self.writer.written_index)
 
     @contextlib.contextmanager
     def idle_consumer(self, name: str) -> Iterator[None]:
@@ -439,7 +415,7 @@ class WritableBackend(FileBackend):
         self.require_open()
         with self.mutex, contextlib.suppress(Collected):       # No truncation is in progress.
             count = self.reading.truncations.count
-            if index > self.writer.written_index or self.public.get(index).timestamp != timestamp:
+            if index > self.writer.written_index or self.get(index).timestamp != timestamp:
                 raise NotYetWritten(f"entry {index} was truncated or replaced after it was read", path=self.path,
                                     advice="read again from the consumer's position")
         return count
@@ -481,7 +457,7 @@ class WritableBackend(FileBackend):
         try:
             self.record_anchors()
             self.run_overdue_gc()
-            start_auto_gc(self.public.gc, self._stop_gc)
+            start_auto_gc(self.gc, self._stop_gc)
         except BaseException:
             self._finalizer()
             raise
@@ -501,10 +477,10 @@ class WritableBackend(FileBackend):
         assert self._anchor_record is not None
         if self.archive is not None:
             self.archive.catch_up(ARCHIVE_PATIENCE_S)
-        index = self._anchor_record.first_kept_index(newest_of(self.view()[1])) or self.public.last.index
+        index = self._anchor_record.first_kept_index(newest_of(self.view()[1])) or self.last.index
         try:
-            with self.anchors.register(max(index, self.public.first_index), "the previous opening"), automatic_gc():
-                self.public.gc()
+            with self.anchors.register(max(index, self.first_index), "the previous opening"), automatic_gc():
+                self.gc()
         except KuduStorageError as error:
             _warn(f"overdue log GC failed, and is left for later: {error}")
 
@@ -530,7 +506,7 @@ class WritableBackend(FileBackend):
 
     def _needs_truncation(self, index: int, last: int) -> bool:
         """Raises as truncate_after() does for an invalid index."""
-        first = self.public.first_index
+        first = self.first_index
         if index > last:
             raise NotYetWritten(f"index {index} is past the log's last index, {last}", path=self.path)
         if index < 0:

@@ -60,16 +60,14 @@ class LocalBackend(WritableBackend):
         self._finalizer = Finalizer(self, _close_quietly, writer, directory, archive)
 
     def attach(self, log: Front) -> None:
-        self._front = weakref.ref(log)
+        self._front = weakref.ref(log)      # A truncation gives it a new writer.
         log._writer, log._waits_for_room = self.writer, self.options.waits_for_room
-        log.anchors, self._asks_first_index = self.anchors, log._overrides_first_index
-        if not self._asks_first_index:
-            log._find = self.reading.find
+        log.anchors, log._find = self.anchors, self.reading.find
         self._start_serving()
 
     def describe(self) -> str:
         try:
-            state = "closed" if self.is_closed else f"{self.public.first_index}..{int(self.writer.next_index) - 1}"
+            state = "closed" if self.is_closed else f"{self.first_index}..{int(self.writer.next_index) - 1}"
         except KuduStorageError:        # a child of a fork, a deleted directory
             state = "not usable"
         return f"{state}, {self.options.durability_text}, {self.options.compression}"
@@ -120,7 +118,7 @@ class LocalBackend(WritableBackend):
         with self.mutex:
             self.require_open()
             self.require_directory()
-            self.public.flush()
+            self.flush()
             self.require_open()        # a signal's handler may have closed it while this waited
             if not self._needs_truncation(index, self.writer.written_index):
                 return

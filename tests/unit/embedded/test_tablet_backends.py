@@ -22,42 +22,6 @@ def test_open_and_its_twins_name_each_option(tmp_path):
         assert opening[name].annotation == creating[name].annotation
 
 
-def test_a_subclass_sees_the_calls_between_public_methods(tmp_path):
-    calls = []
-
-    class Own(Tablet):
-        @classmethod
-        def create(cls, path, schema, **options):
-            calls.append({name: options[name] for name in options.keys() & {"ttl", "durability", "compression"}})
-            return super().create(path, schema, **options)
-
-        def transaction(self, **options):
-            calls.append("transaction")
-            return super().transaction(**options)
-
-        def alter(self, alterer, **options):
-            calls.append("alter")
-            return super().alter(alterer, **options)
-
-        def scanner(self):
-            calls.append("scanner")
-            return super().scanner()
-
-    with Own.open(tmp_path, create=SCHEMA, ttl=None, durability="fsync") as tablet:
-        with tablet.atomic_batch() as batch:
-            batch.insert((1, 1))
-        assert tablet.add_missing_columns({"more": "string"}).delete_where(tablet["n"] == 1) == 1
-    assert calls == [{"ttl": None, "durability": "fsync"}, "transaction", "alter", "scanner"]
-
-
-def test_a_subclass_may_override_properties(tmp_path):
-    class Aliased(Tablet):
-        table_name = "alias"
-
-    with Aliased.create(tmp_path, SCHEMA) as tablet:
-        assert tablet.stats()["table"] == AsyncTablet(tablet).name == "alias" and "'alias'" in repr(tablet)
-
-
 @pytest.mark.real_time
 @pytest.mark.parametrize(("options", "make"), [
     ({}, Tablet.changes), ({"read_only": True}, Tablet.scanner), ({"shared": True}, Tablet.new_session),

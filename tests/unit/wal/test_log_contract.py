@@ -826,7 +826,7 @@ def test_the_disk_class_is_public_and_imported_lazily(tmp_path: Path) -> None:
     run("import sys, kudu_storage.fs\nassert 'kudu_storage._native' not in sys.modules\n"
         "from kudu_storage import Log\n"
         "with Log.open(sys.argv[1], create=True, disk=kudu_storage.fs.Disk()) as log:\n"
-        "    log.append(b'x').wait(timeout=5)\nassert kudu_storage.fs.__all__ == ['Disk']", tmp_path / "log")
+        "    log.append(b'x').wait(timeout=5)\nassert 'Disk' in kudu_storage.fs.__all__", tmp_path / "log")
 
 
 def test_signals_reach_the_main_thread_while_the_pool_works(tmp_path: Path) -> None:

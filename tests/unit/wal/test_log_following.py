@@ -161,7 +161,7 @@ def test_an_entry_replaced_before_the_task_resumes_causes_no_timeout(tmp_path: P
 def test_entries_replaced_during_a_read_are_read_again(tmp_path: Path) -> None:
     class CutWithin(LogFollower):
         def _entries(self, backend: Any, *arguments: Any) -> Iterator[Entry]:
-            log = backend.public
+            log = backend._front()
             for entry in super()._entries(backend, *arguments):
                 yield entry
                 if bytes(entry) == b"old":
@@ -275,3 +275,14 @@ threading.Thread(target=produce).start()
     done = subprocess.run([sys.executable, "-c", program.replace("{pause}", pause), str(tmp_path)], text=True,
                           capture_output=True, timeout=DEADLINE_S)
     assert (done.stdout, done.stderr) == ("1\n2\n", "")
+
+
+@pytest.mark.parametrize("reader_of", [Log.read, Log.tail])
+def test_a_reader_keeps_its_log_open_and_nothing_else_does(tmp_path, reader_of):
+    log = Log.open(tmp_path, create=True)
+    log.append(b"a").wait()
+    reader = reader_of(log)
+    del log
+    assert bytes(next(reader)) == b"a"
+    del reader
+    Log.open(tmp_path).close()
