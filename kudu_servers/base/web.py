@@ -13,6 +13,7 @@ from collections.abc import Callable
 from typing import Any, Final
 lazy import ssl
 
+lazy import uvicorn
 lazy from uvicorn.protocols.http.h11_impl import H11Protocol
 
 from consensus.transport.addresses import join_address
@@ -110,8 +111,6 @@ class WebPort:
 
     def _run(self, listening: socket.socket, make_app: Callable[[], Any]) -> None:
         try:
-            import uvicorn
-
             # No option that configures logging: uvicorn's loggers may be a host's too.
             config = uvicorn.Config(make_app(), http=_bounded_protocol(), ws="none", lifespan="off", workers=1,
                                     log_config=None, proxy_headers=False, server_header=False,

@@ -127,8 +127,6 @@ class _Shell:
         master_flags = ["--default_num_replicas=3"]     # as in Kudu, however few tablet servers there are
         if asked.HasField("mini_oidc_options") and not _disables_security(map(_text, asked.extra_master_flags)):
             with contextlib.suppress(ImportError):      # Kudu's harnesses always ask, and few tests want a token.
-                from kudu_servers.local.issuer import Issuer
-
                 self._issuer = self._services.enter_context(contextlib.closing(Issuer()))
                 master_flags += self._issuer.flags
         self._cluster = LocalCluster(

@@ -19,6 +19,12 @@ from kudu_storage.common.report_text import counted
 from kudu_storage.common.sizes import size_text
 from kudu_storage.errors import LossNotAccepted, NotFound
 lazy from kudu_storage.archive import BranchInfo, list_backups
+lazy from kudu_storage.archive import backup as run_backup
+lazy from kudu_storage.archive import check as run_check
+lazy from kudu_storage.archive import choose as run_choose
+lazy from kudu_storage.archive import delete as run_delete
+lazy from kudu_storage.archive import expire as run_expire
+lazy from kudu_storage.archive import restore as run_restore
 lazy from kudu_storage.common.shell import command
 lazy from kudu_storage.fs.object_stores.paths import address_of, for_commands
 lazy from kudu_storage.replay.rebuilding import RebuildProgress
@@ -54,11 +60,9 @@ def backup(directory: str, location: str, name: str | None, fs_data_dirs: str, f
 
     It stores only what the previous backup lacks, and is verified.
     """
-    from kudu_storage.archive import backup as run
-
     with contextlib.closing(BackupLine(quiet=quiet)) as line:
-        report = run(directory, location, name=name, key=given_provider(), fs_data_dirs=fs_data_dirs,
-                     fs_metadata_dir=fs_metadata_dir, scratch_dir=scratch_dir, progress=line)
+        report = run_backup(directory, location, name=name, key=given_provider(), fs_data_dirs=fs_data_dirs,
+                            fs_metadata_dir=fs_metadata_dir, scratch_dir=scratch_dir, progress=line)
     _complain(report.name, warnings=report.warnings)
     if not quiet:
         _say(f"{report.name}: stored and verified backup {report.backup.id}: {size_text(report.backup.size_bytes)}, "
@@ -116,11 +120,9 @@ def check(location: str, name: str | None, max_age: float | None, max_lag: float
 
     It restores the latest state into a temporary directory, and verifies all files that earlier times need.
     """
-    from kudu_storage.archive import check as run
-
     try:
-        reports = run(location, name, max_age=max_age, max_lag=max_lag, latest=latest, branch=branch,
-                      key=given_provider(), old_keys=old_keys, scratch_dir=scratch_dir)
+        reports = run_check(location, name, max_age=max_age, max_lag=max_lag, latest=latest, branch=branch,
+                            key=given_provider(), old_keys=old_keys, scratch_dir=scratch_dir)
     except NotFound as error:
         _say(f"problem: {error}", err=True)
         sys.exit(1)
@@ -150,10 +152,8 @@ def expire(location: str, name: str | None, keep: int | None, keep_within: float
     """
     if keep is None and keep_within is None:
         raise click.UsageError("say what to keep, with --keep, --keep-within or both")
-    from kudu_storage.archive import expire as run
-
-    reports = run(location, name, keep=keep, keep_within=keep_within, dry_run=dry_run, key=given_provider(),
-                  old_keys=old_keys)
+    reports = run_expire(location, name, keep=keep, keep_within=keep_within, dry_run=dry_run, key=given_provider(),
+                         old_keys=old_keys)
     verb = "would delete" if dry_run else "deleted"
     for report in reports:
         _complain(report.name, report.problems)
@@ -201,13 +201,11 @@ def restore(location: str, name: str, out: str | None, at: GivenTime | None, tab
         raise click.UsageError("specify either --surviving or --repository-only, not both")
     if out is None and ("/" in name or name in ("", ".", "..") or os.path.lexists(name)):
         raise click.UsageError(f"specify OUT, because {name!r} is not the name of a new directory")
-    from kudu_storage.archive import restore as run
-
     with contextlib.closing(_RestoreLine(quiet=quiet)) as line, _advising_to_accept(location):
-        report = run(location, name, name if out is None else out, at=at and at.timestamp, tables=tables or None,
-                     branch=branch, surviving=surviving or not repository_only, take_over=take_over,
-                     allow_short_log=allow_short_log, key=given_provider(), old_keys=old_keys,
-                     progress=line, accept_loss=accept_loss)
+        report = run_restore(location, name, name if out is None else out, at=at and at.timestamp,
+                             tables=tables or None, branch=branch, surviving=surviving or not repository_only,
+                             take_over=take_over, allow_short_log=allow_short_log, key=given_provider(),
+                             old_keys=old_keys, progress=line, accept_loss=accept_loss)
     _complain(report.name, warnings=report.warnings)
     if not quiet:
         base = "its first segment" if report.backup_id is None else f"backup {report.backup_id}"
@@ -229,9 +227,7 @@ def choose(location: str, branch: str, old_keys: list[bytes]) -> None:
 
     BRANCH is an id that `list` or an error shows. Nothing is deleted until the other branches expire.
     """
-    from kudu_storage.archive import choose as run
-
-    for name in run(location, branch, key=given_provider(), old_keys=old_keys):
+    for name in run_choose(location, branch, key=given_provider(), old_keys=old_keys):
         _say(f"{name}: branch {branch} is now the current one")
 
 
@@ -246,9 +242,7 @@ def delete(location: str, name: str, dry_run: bool, old_keys: list[bytes]) -> No
 
     It cannot be undone. What another name needs stays.
     """
-    from kudu_storage.archive import delete as run
-
-    report = run(location, name, dry_run=dry_run, key=given_provider(), old_keys=old_keys)
+    report = run_delete(location, name, dry_run=dry_run, key=given_provider(), old_keys=old_keys)
     _say(f"{report.name}: {'would delete' if dry_run else 'deleted'} {counted(len(report.deleted), 'backup')} and "
          f"{counted(report.segment_count, 'segment')}")
 

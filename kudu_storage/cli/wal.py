@@ -35,8 +35,14 @@ lazy from kudu_storage.wal.missing_log import is_log, no_log
 lazy from kudu_storage.wal.report import Problem, SegmentReport
 lazy from kudu_storage.wal.segment_check import Batches
 lazy from kudu_storage.wal.tools.dump import dump_segment
+lazy from kudu_storage.wal.tools.export import export as run_export
+lazy from kudu_storage.wal.tools.grep import grep as run_grep
 lazy from kudu_storage.wal.tools.offline_log import OfflineLog
 lazy from kudu_storage.wal.tools.repair import FillReport
+lazy from kudu_storage.wal.tools.repair import repair as run_repair
+lazy from kudu_storage.wal.tools.stat import stat as run_stat
+lazy from kudu_storage.wal.tools.tail import tail as run_tail
+lazy from kudu_storage.wal.tools.verify import verify as run_verify
 lazy from kudu_storage.wal.way_out import way_out
 
 
@@ -121,9 +127,8 @@ def verify(path: str, report: str) -> None:
     It cannot see a changed schema in a segment's header, which has no checksum. A bad file beside the segments is only
     a warning, since the log still opens.
     """
-    from kudu_storage.wal.tools.verify import verify as run
     require_log_key(path)
-    result = run(path, None if report == "json" else lambda segment: click.echo(segment_line(segment)))
+    result = run_verify(path, None if report == "json" else lambda segment: click.echo(segment_line(segment)))
     if report == "json":
         click.echo(json.dumps(result.to_json()))
     else:
@@ -152,10 +157,8 @@ def segment_line(segment: SegmentReport) -> str:
 @with_file_keys
 def stat(path: str, report: str) -> None:
     """Print statistics of a log directory or one segment: sizes, entry types, compression, rate and consumers' lag."""
-    from kudu_storage.wal.tools.stat import stat as run
-
     require_log_key(path)
-    result = run(path)
+    result = run_stat(path)
     click.echo(json.dumps(result.to_json()) if report == "json" else "\n".join(result.lines()))
     _finish(result.problems)
 
@@ -188,11 +191,10 @@ def grep(path: str, op_type: str | None, index_range: str | None, term: int | No
     if _is_url(path):
         path = context.with_resource(downloaded(path, since, until))
     require_log_key(path)
-    from kudu_storage.wal.tools.grep import grep as run
     found = False
     with OfflineLog(path) as log:
-        for match in run(log, op_type=op_type, index=indexes, term=term, since=since, until=until,
-                         key=list(key) or None, limit=limit):
+        for match in run_grep(log, op_type=op_type, index=indexes, term=term, since=since, until=until,
+                              key=list(key) or None, limit=limit):
             found = True
             click.echo(f"wal-{match.segment:09d}  {match}")
         _finish(log.problems, log.warnings, is_ok=found)
@@ -223,13 +225,12 @@ def export(path: str, form: str, out: str | None, csv_raw: bool, csv_bom: bool, 
 
     If part of the log cannot be read, the rest goes to the --out name with ".incomplete" appended.
     """
-    from kudu_storage.wal.tools.export import export as run
     require_log_key(path)
     given = click.get_current_context().get_parameter_source("form") is not ParameterSource.DEFAULT
     rows = row_file(None if out is None else Path(out), form if given else None, form, csv_raw=csv_raw, csv_bom=csv_bom)
     with OfflineLog(path) as log:
-        done = run(log, rows.path or sys.stdout.buffer, rows.format, raw_text=csv_raw, byte_order_mark=csv_bom,
-                   strings_as_binary=strings_as_binary)
+        done = run_export(log, rows.path or sys.stdout.buffer, rows.format, raw_text=csv_raw, byte_order_mark=csv_bom,
+                          strings_as_binary=strings_as_binary)
         counts = [f"{done.row_operations} row operations"] if done.row_operations or not done.plain_entries else []
         summary = " and ".join([*counts, f"{done.plain_entries} plain entries"] if done.plain_entries else counts)
         if log.problems:
@@ -249,8 +250,6 @@ def export(path: str, form: str, out: str | None, csv_raw: bool, csv_bom: bool, 
 @with_file_keys
 def tail(directory: str, from_start: bool, no_follow: bool, interval: float) -> None:
     """Print entries as they are appended: segment, entry type, OpId and operation type. Stop with Ctrl-C."""
-    from kudu_storage.wal.tools.tail import tail as run
-
     require_log_key(directory)
     if no_follow:
         if not is_log(directory):
@@ -269,7 +268,7 @@ def tail(directory: str, from_start: bool, no_follow: bool, interval: float) -> 
         return True
 
     with contextlib.suppress(KeyboardInterrupt):
-        _print_entries(run(directory, wait, from_start=from_start, on_problem=report))
+        _print_entries(run_tail(directory, wait, from_start=from_start, on_problem=report))
     sys.exit(1 if problems else 0)
 
 
@@ -308,8 +307,6 @@ def repair(directory: str, out: str, sources: tuple[str, ...], key_files: tuple[
     With --from, other copies of the log fill its gaps first, and the exit code is 0 if nothing is missing then.
     `kudu-storage repair` fixes an embedded log or tablet in place.
     """
-    from kudu_storage.wal.tools.repair import repair as run
-
     def flushed_until() -> int | None:
         return flush_evidence.flushed_until(directory, fs_data_dirs, fs_metadata_dir)
 
@@ -321,7 +318,7 @@ def repair(directory: str, out: str, sources: tuple[str, ...], key_files: tuple[
     with contextlib.ExitStack() as stack:
         for path in key_files:
             stack.enter_context(readable_with(read_key_file(path)))
-        result = run(directory, out, sources=sources, backups=StoredBackups(), flushed_until=flushed_until)
+        result = run_repair(directory, out, sources=sources, backups=StoredBackups(), flushed_until=flushed_until)
     if report == "json":
         click.echo(json.dumps(result.to_json()))
     else:

@@ -13,7 +13,7 @@ import datetime
 import functools
 from collections.abc import Awaitable, Callable, Generator, Iterable, Mapping, Sequence
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Self, cast
+from typing import Any, Self, cast
 
 from kudu_storage._native.base import finalizer
 from kudu_storage._native.rows import ColumnBlock
@@ -50,7 +50,6 @@ from kudu_storage.table.key_ranges import WantedRange
 from kudu_storage.table.methods import At, with_defaults
 from kudu_storage.table.missing_columns import Columns
 from kudu_storage.table.outcomes import WriteReport
-from kudu_storage.table.protocols import AsyncTableProtocol
 from kudu_storage.table.result import Row, object_of
 from kudu_storage.table.row_changes import RowChange
 from kudu_storage.table.row_writes import Outcomes, RowRequest
@@ -372,10 +371,6 @@ class Table(ConnectedTable, AsyncTableMethods[Scanner]):
     def scan_token_builder(self) -> ScanTokenBuilder:
         """Create a builder of scan tokens, which split a scan among tasks or processes."""
         return ScanTokenBuilder(self)
-
-
-if TYPE_CHECKING:
-    _conforms: type[AsyncTableProtocol] = Table
 
 
 class TableAlterer(TableChanges):

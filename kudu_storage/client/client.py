@@ -9,7 +9,7 @@ import sys
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, NoReturn, Self
+from typing import Any, Final, NoReturn, Self
 
 from kudu_storage._native.rows import ColumnBlock
 from kudu_storage.client.alterer import TableChanges
@@ -55,7 +55,6 @@ from kudu_storage.table.methods import At, BlockingTable, with_defaults
 from kudu_storage.table.missing_columns import Columns
 from kudu_storage.table.outcomes import WriteReport
 from kudu_storage.table.predicates import Predicate
-from kudu_storage.table.protocols import TableProtocol
 from kudu_storage.table.result import Row, object_of
 from kudu_storage.table.row_changes import RowChange
 from kudu_storage.table.row_writes import Outcomes, RowRequest, TableBase
@@ -488,10 +487,6 @@ class Table(BlockingOpenTable, BlockingTable[Scanner, WriteOperation], Scannable
 
     def __copy__(self) -> Table:
         return type(self)(self.client, self.info)._with_consistency(self.consistency)
-
-
-if TYPE_CHECKING:
-    _conforms: type[TableProtocol] = Table
 
 
 class TableAlterer(TableChanges):

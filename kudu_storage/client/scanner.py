@@ -15,7 +15,7 @@ import datetime
 import threading
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, Final, NoReturn, Self
+from typing import Any, Final, NoReturn, Self
 
 from kudu_storage._native.rows import ArrowStream, ColumnBlock
 from kudu_storage.client.blocking_client import BlockingOpenTable
@@ -53,7 +53,6 @@ from kudu_storage.table.methods import ScanReads
 from kudu_storage.table.predicates import Predicates, predicates_in
 from kudu_storage.table.result import DtypeBackend, ScanResult, pandas_frame
 from kudu_storage.table.scan_position import ScanPosition, not_ordered
-lazy from kudu_storage.table.protocols import ScannerProtocol
 
 # Listed in the order of kudu-python's numbers.
 READ_MODES: Final = {"latest": LATEST, "snapshot": AT_SNAPSHOT, "read_your_writes": YOUR_WRITES}
@@ -506,9 +505,6 @@ class Scanner(BaseScanner[BlockingOpenTable], ScanReads):
         """
         return self._read_as(lambda result: pandas_frame(result, dtype_backend, index, coerce_float))
 
-
-if TYPE_CHECKING:
-    _conforms: type[ScannerProtocol] = Scanner
 
 _METRICS: Final = ("cfile_cache_miss_bytes", "cfile_cache_hit_bytes", "bytes_read", "queue_duration_nanos",
                    "total_duration_nanos", "cpu_user_nanos", "cpu_system_nanos")

@@ -28,7 +28,7 @@ import sys
 import threading
 from concurrent.futures import Future
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, Final, Self
+from typing import Any, Final, Self
 
 from kudu_storage._native.base import finalizer, not_reentered, uninterrupted
 from kudu_storage.client.batcher import Batch, Gathering
@@ -61,7 +61,6 @@ from kudu_storage.table.operations import FlushMode
 from kudu_storage.table.outcomes import error_of_row
 lazy from kudu_storage.client.cluster.attempts import Attempt
 lazy from kudu_storage.rpc.connection import Reply
-lazy from kudu_storage.table.protocols import SessionProtocol
 
 _log = logging.getLogger(__name__)
 FLUSH_MODES: Final[tuple[FlushMode, ...]] = ("sync", "background", "manual")        # by kudu-python's numbers
@@ -563,9 +562,6 @@ class _Flush:
             self._writer.release(self._sent)
         self._session._end_of(self._sending)
 
-
-if TYPE_CHECKING:
-    _conforms: type[SessionProtocol] = Session
 
 _sessions: WeakMembers[Session] = WeakMembers()
 # By each session's id(): its client, which a garbage cycle would otherwise close first, or itself once it was dropped.

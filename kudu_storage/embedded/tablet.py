@@ -9,7 +9,7 @@ import weakref
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from functools import partial
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Never, Self
+from typing import Any, Never, Self
 
 from kudu_storage._native.base import Disk
 from kudu_storage._native.rows import RowBatch, plain_cells
@@ -87,7 +87,6 @@ lazy from kudu_storage.table.evolution import Alterations, alterations_to_open, 
 lazy from kudu_storage.table.key_ranges import RangeArguments
 lazy from kudu_storage.table.missing_columns import Columns, missing_columns
 lazy from kudu_storage.table.predicates import Column, Predicates
-lazy from kudu_storage.table.protocols import TableProtocol
 lazy from kudu_storage.table.row_changes import RowChange
 lazy from kudu_storage.table.sql.connection import Database
 lazy from kudu_storage.table.sql.lost_effects import run_alone
@@ -740,10 +739,6 @@ class Tablet(BlockingTable["Scanner", WriteOperation], Scannable):
                 self.log.flush()
             self.log._record_end()
         return back_up_tablets(self._backend.roots, [self.tablet_id], path, progress)
-
-
-if TYPE_CHECKING:
-    _conforms: type[TableProtocol] = Tablet
 
 
 class TableAlterer(SchemaAlterer):

@@ -42,13 +42,8 @@ def open_block_manager(data_roots: Iterable[str | os.PathLike[str]], *, read_onl
             directory.key = key
         if not read_only:
             directories.remove_temporaries()
-        # Each manager is imported where it is used: they take a tenth of a command's start.
         if directories.dir_type == LOG:
-            from kudu_storage.fs.blocks.log_manager import LogBlockManager
-
             return LogBlockManager.open(directories, options or BlockOptions(), needed())
-        from kudu_storage.fs.blocks.file_manager import FileBlockManager
-
         return FileBlockManager.open(directories)
     except BaseException:
         directories.close()

@@ -15,7 +15,7 @@ A scanner is not thread-safe, but any number of scanners may run at once.
 import datetime
 import threading
 from collections.abc import Hashable, Iterable, Iterator, Sequence
-from typing import TYPE_CHECKING, Any, Literal, NamedTuple, NoReturn, Protocol, Self, get_args
+from typing import Any, Literal, NamedTuple, NoReturn, Protocol, Self, get_args
 
 from kudu_storage._native.rows import ArrowStream, ColumnBlock, RowLayout, Snapshot
 from kudu_storage._native.stores import RowScan
@@ -38,7 +38,6 @@ from kudu_storage.tablet.scans.scan_cursor import ScanReading
 from kudu_storage.tablet.scans.tablet_scan import scan_stores
 from kudu_storage.tablet.scans.wire_blocks import ColumnarResponses, RowwiseResponses
 from kudu_storage.tablet.stores.view import View
-lazy from kudu_storage.table.protocols import ScannerProtocol
 
 BATCH_ROWS = 4096
 THREADS_MAX = 256
@@ -489,10 +488,6 @@ class Scanner(ScanBuilder, ScanReads):
     def _require_not_open(self) -> None:
         if self._closed or self._scan is not None:
             raise InvalidArgument("the scanner is already open", advice="a new scanner()")
-
-
-if TYPE_CHECKING:
-    _conforms: type[ScannerProtocol] = Scanner
 
 
 def scan_view(view: View, layout: RowLayout, snapshot: Snapshot, *, ordered: bool = False, lower: bytes | None = None,

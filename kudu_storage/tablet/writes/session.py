@@ -26,7 +26,7 @@ import weakref
 from collections import deque
 from collections.abc import Callable, Hashable, Iterator, Mapping
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from kudu_storage._native.base import StepLock, finalizer, interruptible, uninterrupted
 from kudu_storage._native.rows import Gatherer, RowBatch
@@ -71,7 +71,6 @@ from kudu_storage.tablet.writes.rejected_rows import DetailedKinds, RejectedRows
 from kudu_storage.tablet.writes.unsent_batches import TabletReads, without_newer_rows
 lazy from kudu_storage.schema.origins import Changes
 lazy from kudu_storage.schema.schema import Schema
-lazy from kudu_storage.table.protocols import SessionProtocol
 
 _log = get_logger(__name__)
 _UNOBSERVED_TIMEOUT_S: Final = 30.0
@@ -753,10 +752,6 @@ class Session(NewOperations[WriteOperation]):
         self._leader.rows.require_usable()
         if self._closed:
             raise InvalidArgument("the session is closed", advice="new_session()")
-
-
-if TYPE_CHECKING:
-    _conforms: type[SessionProtocol] = Session
 
 
 def _mode(flush_mode: str) -> FlushMode:

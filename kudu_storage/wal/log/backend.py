@@ -56,6 +56,7 @@ lazy from kudu_storage.wal.archive.omitted import OmittedArchive
 lazy from kudu_storage.wal.archive_port import ArchivePort
 lazy from kudu_storage.wal.auto_gc import start_auto_gc
 lazy from kudu_storage.wal.consumer import take_turn
+lazy from kudu_storage.wal.scrub.store_scrub import start_scrub
 lazy from kudu_storage.wal.scrub_options import RunningScrub
 lazy from kudu_storage.wal.shared.positions import SharedPositions
 
@@ -220,8 +221,6 @@ class WritableBackend(FileBackend):
             self._start_auto_gc()
         if (scrub := self.options.scrub) is not None:
             try:
-                from kudu_storage.wal.scrub.store_scrub import start_scrub
-
                 start_scrub(self, scrub)
             except BaseException:
                 self.close()
