@@ -23,7 +23,7 @@ from kudu_storage.common.protos import pb
 from kudu_storage.fs import Disk
 from kudu_storage.fs.files import kinds
 from kudu_storage.fs.files.checked_json import load_record, replace_record
-from kudu_storage.fs.files.former_encodings import CHECKSUM_MEMBER, former_outcomes
+from kudu_storage.fs.files.migration import CHECKSUM_MEMBER, decode_outcomes
 
 ERRORS_STORED_MAX: Final = 2048     # The whole file is written for each error of a DiskStateMachine.
 _SNAPSHOT_FIELD: Final = 2040
@@ -119,4 +119,4 @@ def snapshot_field(stored: Stored) -> bytes:
 
 def stored_in_snapshot(config: bytes) -> Stored:
     found = bytes_of(pb.RaftConfigPB.FromString(config), _SNAPSHOT_FIELD)
-    return next((_from_json(former_outcomes(data)) for data in found), Stored(Outcomes(1, 0)))
+    return next((_from_json(decode_outcomes(data)) for data in found), Stored(Outcomes(1, 0)))

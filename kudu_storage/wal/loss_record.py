@@ -2,10 +2,8 @@
 
 - It is replaced atomically. On a full disk its one sector is overwritten, so a replica creates it when it opens.
 - A corrupt record counts as that of a crashed machine. Opening the log warns of it, and the next write replaces it.
-- Releases up to 0.6.0 had a marker for each fact. Only this module reads those, and its next write removes them.
+- Each write removes the markers that earlier releases had in its place (migration.py).
 """
-import contextlib
-import json
 import os
 import threading
 from typing import Any, Final
@@ -14,11 +12,11 @@ from kudu_storage._native.base import Disk
 from kudu_storage.common.opid import MINIMUM_OPID, OpId
 from kudu_storage.errors import BadChecksum, BadFormat, NoSpace
 from kudu_storage.fs.files import kinds
-from kudu_storage.fs.files.checked_json import MALFORMED, encode_checked, load_record
+from kudu_storage.fs.files.checked_json import encode_checked, load_record
 from kudu_storage.fs.files.presence import exists
 from kudu_storage.fs.files.replacement import replace_file
 from kudu_storage.fs.files.verdict import Losses
-from kudu_storage.wal.number_file import NumberFile
+from kudu_storage.wal.migration import losses_in_outcomes, with_markers
 
 _SECTOR_BYTES: Final = 512
 _LOCKS: Final = tuple(threading.Lock() for _ in range(64))      # A replica's threads record different facts.
@@ -56,29 +54,11 @@ def _write(path: str, data: bytes, disk: Disk) -> None:
 
 def _read(directory: str) -> tuple[Losses, Losses | None, list[str]]:
     """Return the losses, the intact record among them, and the markers of earlier releases that add to it."""
-    root, tablet_id = os.path.dirname(os.path.dirname(os.path.abspath(directory))), os.path.basename(directory)
     try:
         stored = load_record(kinds.LOSSES, kinds.LOSSES.path(directory),
                              lambda fields: Losses(**{**fields, "former_end": OpId(*fields["former_end"])}))
-        losses = stored or _in_outcomes(kinds.OUTCOMES.path(root, tablet_id))
+        losses = stored or losses_in_outcomes(directory)
     except (BadChecksum, BadFormat):
         stored, losses = None, Losses(may_lack_tail=True)
-    flags = {kinds.UNSYNCED.path(directory): "is_unsynced", kinds.LOST_TAIL.path(directory): "may_lack_tail",
-             kinds.DIVERGED.path(directory): "has_diverged", kinds.LOAD_MARKER.path(root, tablet_id): "is_loading",
-             kinds.LOAD_MARKER.path(kinds.SNAPSHOT.path(root), tablet_id): "is_loading"}
-    end = NumberFile(kinds.FORMER_END.path(directory))
-    markers = [*filter(exists, [*flags, end.path])]
-    fields: dict[str, Any] = {flags[path]: True for path in markers if path in flags}
-    former_end = max(losses.former_end, OpId(int(end.details or 0), end.number))
-    return losses._replace(former_end=former_end, **fields), stored, markers
-
-
-def _in_outcomes(path: str) -> Losses:
-    """Two facts were in the name of a member there (consensus/replica/outcome_file.py)."""
-    def losses_of(fields: Any) -> Losses:
-        extras: Any = next((json.loads(name[1:]) for name in fields["versions"] if name.startswith("\0")), {})
-        return Losses(had_snapshot=bool(extras.get("had_snapshot")), group_id=int(extras.get("group_id", 0)))
-
-    with contextlib.suppress(BadChecksum, BadFormat, *MALFORMED):
-        return load_record(kinds.OUTCOMES, path, losses_of) or Losses()
-    return Losses()
+    losses, markers = with_markers(losses, directory)
+    return losses, stored, markers

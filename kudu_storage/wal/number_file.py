@@ -4,7 +4,7 @@ Two records are written alternately, so a torn write leaves the other one. The i
 valid:
 
     offset 0, 512   count u64, number u64, CRC-32 of both u32; little-endian
-    offset 20, 532  version u32, CRC-32 of the count, the number and the version u32; 0.6.0 neither reads nor writes it
+    offset 20, 532  version u32, CRC-32 of the count, the number and the version u32; absent before 0.7.0
     offset 1024     optional: size u32, details, CRC-32 of the valid record's count and number and of the details u32
 """
 import contextlib

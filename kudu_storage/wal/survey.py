@@ -35,9 +35,7 @@ from kudu_storage.errors import (
     Truncated,
 )
 from kudu_storage.fs.files.encryption import HEADER_BYTES, MAGIC
-from kudu_storage.wal.lock_space import FIRST_SEQUENCE_OFFSET
 from kudu_storage.wal.manifest import UNFINISHED_SEQUENCE, WAY_OUT, LogManifest, Position, read_log_manifest
-from kudu_storage.wal.missing_log import LOCK_NAME
 from kudu_storage.wal.reader import (
     Segment,
     SegmentFile,
@@ -49,6 +47,7 @@ from kudu_storage.wal.reader import (
 )
 from kudu_storage.wal.report import Problem, error_class, operations_text
 from kudu_storage.wal.segment_writers import continues, writer_of
+lazy from kudu_storage.wal.migration import start_in_lock_file
 
 RESTORE: Final = "restore the segment from a backup, or copy the replica from a peer"
 DOUBT: Final = "if the machine has not crashed, the disk may have lost acknowledged entries"
@@ -506,7 +505,7 @@ def _compare_start(survey: Survey, manifest: LogManifest, directory: str | os.Pa
     numbers, first = _used_numbers(survey), manifest.first_sequence
     if not numbers or numbers[0] <= first:
         return
-    if _shared_start(directory) in numbers:
+    if start_in_lock_file(directory) in numbers:
         survey.manifest = manifest._replace(first_sequence=numbers[0], first_index=0)
         return
     indexes = [segment.footer.min_replicate_index for segment in survey.members if segment.footer is not None]
@@ -518,13 +517,6 @@ def _compare_start(survey: Survey, manifest: LogManifest, directory: str | os.Pa
     else:
         survey.lacks_start = True
         survey.between.insert(0, problem)
-
-
-def _shared_start(directory: str | os.PathLike[str]) -> int:
-    """A process of release 0.5 can join a shared log without removing the manifest. It records its log GC only here."""
-    with contextlib.suppress(OSError), open(os.path.join(directory, LOCK_NAME), "rb") as file:
-        return int.from_bytes(os.pread(file.fileno(), 8, FIRST_SEQUENCE_OFFSET), "little")
-    return 0
 
 
 def _missing(claim: str, sequence: int, segments: range, first_index: int, last_index: int | None) -> Problem:

@@ -1,17 +1,15 @@
 """Opens a server's block manager, of the kind that its instance files specify."""
-import contextlib
 import os
 from collections.abc import Callable, Iterable
 from pathlib import Path
-lazy import logging
 
-from kudu_storage._native.base import MAGIC, Disk
+from kudu_storage._native.base import Disk
 from kudu_storage.fs.blocks.directories import LOG, open_directories
 from kudu_storage.fs.blocks.options import BlockOptions
-from kudu_storage.fs.files.layout import WALS
 from kudu_storage.fs.files.server_keys import find_key
 lazy from kudu_storage.fs.blocks.file_manager import FileBlockManager
 lazy from kudu_storage.fs.blocks.log_manager import LogBlockManager
+lazy from kudu_storage.fs.files.migration import has_only_plaintext
 
 __all__ = ["BlockOptions", "open_block_manager"]
 
@@ -36,7 +34,7 @@ def open_block_manager(data_roots: Iterable[str | os.PathLike[str]], *, read_onl
     try:
         # All directories have the same key, also one whose root has lost its instance file.
         key = next(filter(None, (find_key(directory.path) for directory in directories.healthy())), None)
-        if key is not None and any(_has_only_plaintext(Path(directory.path)) for directory in directories.healthy()):
+        if key is not None and any(has_only_plaintext(Path(directory.path)) for directory in directories.healthy()):
             key = None
         for directory in directories.all:
             directory.key = key
@@ -48,24 +46,3 @@ def open_block_manager(data_roots: Iterable[str | os.PathLike[str]], *, read_onl
     except BaseException:
         directories.close()
         raise
-
-
-def _has_only_plaintext(directory: Path) -> bool:
-    """Releases up to 0.5.0 did not encrypt the blocks of a root that is named "wals". They must stay readable."""
-    if directory.parent.name != WALS:
-        return False
-    starts = {path: _start_of(path) for path in directory.rglob("*")
-              if path.suffix in (".data", ".metadata") or path.name.isdigit()}
-    if any(start == MAGIC and path.suffix != ".metadata" for path, start in starts.items()) \
-            or not any(start.startswith(b"kudu") for start in starts.values()):
-        return False
-    logging.getLogger(__name__).warning(
-        "%s: these blocks are not encrypted, because an earlier release ignored the key in a root that is named %r; "
-        "copy the rows into a new directory", directory, WALS)
-    return True
-
-
-def _start_of(path: Path) -> bytes:
-    with contextlib.suppress(FileNotFoundError, IsADirectoryError), path.open("rb") as file:
-        return file.read(len(MAGIC))
-    return b""

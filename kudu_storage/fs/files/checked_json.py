@@ -1,6 +1,6 @@
 """The encoding RECORD: a line with a version and a JSON value, and a line with its CRC-32 (docs/formats/metadata.md).
 
-Version 0 has only the value in its first line. Files that processes of release 0.6.0 may read keep that version.
+Version 0 has only the value in its first line. The files that had it before release 0.7.0 keep it.
 Later versions keep the two lines, so a corrupt version number is not taken for a later one.
 `load_record` and `replace_record` do blocking I/O.
 """
@@ -14,7 +14,7 @@ from kudu_storage._native.base import Disk
 from kudu_storage.errors import BadChecksum, BadFormat, NewerVersion
 from kudu_storage.fs.files import kinds
 from kudu_storage.fs.files.encryption import plaintext_of
-from kudu_storage.fs.files.former_encodings import FORMER_DECODERS
+from kudu_storage.fs.files.migration import FORMER_DECODERS
 from kudu_storage.fs.files.presence import read_if_present
 from kudu_storage.fs.files.replacement import replace_file
 

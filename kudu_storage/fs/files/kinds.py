@@ -19,7 +19,7 @@ class Place(enum.Flag):
 
 
 class Encoding(enum.Enum):
-    """The last four are read and written only because processes of release 0.6.0 use the same files."""
+    """Only the files that had one of the last four before release 0.7.0 keep it."""
 
     SLOTS = "slots"         # wal/number_file.py
     RECORD = "record"       # checked_json.py

@@ -8,6 +8,7 @@ from kudu_storage.common.hybrid_time import to_micros
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import CorruptionError, DiskError, KuduStorageError, NoSuchBlock
 from kudu_storage.fs.blocks import BlockManager
+from kudu_storage.fs.files.migration import has_unrecorded_history_age
 from kudu_storage.fs.superblock import Superblock
 from kudu_storage.tablet.stores.history import (
     HISTORY_SECONDS_DEFAULT,
@@ -64,8 +65,7 @@ def age_of_history(superblock: Superblock, given: int | None) -> HistoryAge:
     message = superblock.message
     if message.extra_config.HasField("history_max_age_sec"):
         return HistoryAge(int(message.extra_config.history_max_age_sec), "table")
-    # Version 0.1.0 of this package did not write down its default. Servers that count live rows have it.
-    if message.supports_live_row_count and not message.HasField("extra_config"):
+    if has_unrecorded_history_age(message):
         return HistoryAge(HISTORY_SECONDS_DEFAULT, "table")
     return HistoryAge() if given is None else HistoryAge(given, "given")
 

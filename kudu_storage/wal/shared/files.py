@@ -34,9 +34,9 @@ from kudu_storage.wal.log_recovery import Recovered, begun_behind, recover
 from kudu_storage.wal.log_truncation import truncate_segments
 from kudu_storage.wal.manifest import (
     Position,
-    read_log_manifest,
     record_start,
 )
+from kudu_storage.wal.migration import record_start_of_lock_file
 from kudu_storage.wal.missing_log import LOCK_NAME
 from kudu_storage.wal.options import LogOptions
 from kudu_storage.wal.reader import list_segments, open_segment
@@ -148,8 +148,7 @@ class SharedFiles:
         """Recover the log as the first process, which can trust nothing in the lock file."""
         opening, options = self._opening, self._opening.options
         if not is_locked(self.directory.lock.fd, Lock.PRESENCE):
-            if self._has_unrecorded_gc():
-                record_start(self.path, self.page.load(Cell.FIRST_SEQUENCE), 0, self.disk)
+            record_start_of_lock_file(self.path, self.page.load(Cell.FIRST_SEQUENCE), self.disk)
             stop_copy_on_write(self.directory.lock.fd)
         elif self.page.load(Cell.DIRECTORY) != self.participants.directory_inode:
             raise LogLocked("the log is open in another directory, to whose files these are hard links", path=self.path,
@@ -270,12 +269,6 @@ class SharedFiles:
             clear_above(self.path, index, self.disk)
         finally:
             self._recover(self.settings)
-
-    def _has_unrecorded_gc(self) -> bool:
-        """Whether only the page knows of a log GC, as a process of release 0.5 could leave it."""
-        first, manifest = self.page.load(Cell.FIRST_SEQUENCE), read_log_manifest(self.path)
-        return manifest is not None and manifest.first_sequence < first \
-            and any(file.sequence == first for file in list_segments(self.path))
 
     def _require_published_entries(self, tail: dict[str, int]) -> None:
         """The page has survived, so no power loss explains that published entries are gone. A failed sync would."""
