@@ -1054,7 +1054,7 @@ class RequestDenied(ReplicaError, ValueError):
 
     kind = "request_denied"
     fields = (*KuduStorageError.fields, "reason")
-    is_temporary = False        # An error from a member of an earlier release has no such attribute.
+    is_temporary = False        # An error that an earlier release has pickled lacks it.
 
     def __init__(self, detail: str, *, reason: str = "", is_temporary: bool = False, **place: Any) -> None:
         super().__init__(detail, **place)

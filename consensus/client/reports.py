@@ -137,4 +137,4 @@ def _problem_of(name: str, views: Views, newest: View | None, is_joining: bool) 
             view["is_new"] and of_other_backups,
         **{f"its scrub has found a problem: {text}": True for text in view.get("scrub_problems", ())}}
     return next((text for text, applies in problems.items() if applies), None) \
-        or why_not_ready({**view, "is_joining": is_joining or view.get("is_joining")})
+        or why_not_ready({**view, "is_joining": is_joining or view["is_joining"]})

@@ -49,7 +49,7 @@ class Report(NamedTuple):
     """A peer's response. It may have led `led_terms`, and all before the first of them."""
 
     outcomes: Outcomes
-    agreed_index: int | None = None     # None from releases up to 0.5.0
+    agreed_index: int | None = None     # None if it abstains
     led_terms: tuple[int, ...] = (FOR_EVER,)
 
     def final_at(self, index: int) -> str:

@@ -48,7 +48,7 @@ from kudu_storage.fs.files.checked_json import MALFORMED
 
 _log = logging.getLogger(__name__)
 _ERRORS_SENT_MAX: Final = 8192
-_OLD_RELEASE_RETRY_S: Final = 10.0
+_NO_SERVICE_RETRY_S: Final = 10.0
 _LEARNER_ATTEMPTS: Final = 8        # A learner that keeps up is at most this many election timeouts behind.
 _SNAPSHOT_ATTEMPTS: Final = 40      # heartbeat intervals in which no peer sends a diverged member a snapshot
 _NO_OUTCOMES: Final = [FOR_EVER, 0, False]      # a request that is only for the extras
@@ -437,7 +437,7 @@ class Comparison:
                     if extras.get("sends_snapshot"):
                         names.sort(key=name.__ne__)
                         break
-                    if "sends_snapshot" not in extras:      # It cannot help, or is of an earlier release.
+                    if "sends_snapshot" not in extras:      # It cannot help.
                         names.remove(name)
             else:
                 attempts += 1
@@ -516,7 +516,7 @@ class Comparison:
             asked = [begin, last, max([core.doubted_index, *errors[-1:]]) >= first]     # A restart keeps only errors.
             outcomes, extras = await self._fetch(member, name, asked, is_first=not link.has_responded,
                                                  examines=examines)
-            report = Report(outcomes, int(extras.get("agreed_index", 0)) if extras else None,
+            report = Report(outcomes, int(extras.get("agreed_index", 0)),
                             tuple(map(int, extras.get("led_terms") or [FOR_EVER])))
             link.has_responded = True
             # It has diverged, and abstains from the later operations.
@@ -524,7 +524,7 @@ class Comparison:
                 report = ABSTENTION if abstains_after <= core.agreed_index else report
                 pause_s, matched = self._interval_s, FOR_EVER
         except NoSuchMethod:
-            report, pause_s = ABSTENTION, _OLD_RELEASE_RETRY_S
+            report, pause_s = ABSTENTION, _NO_SERVICE_RETRY_S
             self._learn({}, {}, name)
         except (RpcError, *MALFORMED):
             core.missed(name)

@@ -4,9 +4,9 @@
   carries the leader's record in a field of its config.
 - While a DiskStateMachine runs, the file `is_open`: each error is stored before the next operation is applied, so all
   later operations that the state has were successes. Only its last one may have raised after it stored its index.
-- Release 0.5.0 rejects unknown fields, but skips members of version 0. So what it does not know is the name of such a
-  member: a NUL and a JSON object. In a snapshot, which members of earlier releases receive too, so is the checksum,
-  without which one flipped bit could pass for an agreement and stop other members.
+- Most facts are packed into the name of a member of version 0: a NUL and a JSON object. Members of release 0.7 expect
+  that in requests and snapshots. In a snapshot, so is the checksum, without which one flipped bit could pass for an
+  agreement and stop other members.
 """
 import json
 import os
@@ -15,7 +15,7 @@ from dataclasses import replace
 from typing import Any, Final, NamedTuple
 
 from consensus.member.metadata import make_directory
-from consensus.replica.outcomes import UNKNOWN, Outcomes, name_of
+from consensus.replica.outcomes import UNKNOWN, Outcomes
 from consensus.replica.versions import Use, uses_from_plain
 from consensus.transport.extras import bytes_of
 from kudu_storage._native.base import bytes_field, crc32c
@@ -63,21 +63,20 @@ class Stored(NamedTuple):
 
 
 def pack(versions: Mapping[str, int], outcomes: Outcomes, **extras: Any) -> tuple[dict[str, int], list[Any]]:
-    """Return the versions and the outcomes in the form that release 0.5.0 reads too."""
-    names = {error: name_of(error) for error in set(outcomes.errors)}
-    return ({**versions, "\0" + json.dumps({**extras, "errors": outcomes.errors}): 0},
-            replace(outcomes, errors=list(map(names.__getitem__, outcomes.errors))).plain())
+    """Return the versions with the extras among them, and the outcomes."""
+    return {**versions, "\0" + json.dumps(extras): 0}, outcomes.plain()
 
 
 def unpack_versions(packed: Any) -> tuple[dict[str, int], dict[str, Any]]:
-    """Return the versions, and the extras, which are empty from release 0.5.0. Raises one of MALFORMED."""
+    """Return the versions and the extras. Raises one of MALFORMED."""
     return ({name: int(version) for name, version in packed.items() if not name.startswith("\0")},
             dict(next((json.loads(name[1:]) for name in packed if name.startswith("\0")), {})))
 
 
 def unpack_outcomes(plain: Any, extras: Mapping[str, Any]) -> Outcomes:
-    first, last, indexes, names = plain
-    return Outcomes.from_plain([first, last, indexes, extras.get("errors", names)], extras.get("older", ()))
+    """Releases 0.6 and 0.7 have only the classes of the errors in `plain`, and the whole ones among the extras."""
+    first, last, indexes, errors = plain
+    return Outcomes.from_plain([first, last, indexes, extras.get("errors", errors)], extras.get("older", ()))
 
 
 def _to_json(stored: Stored) -> dict[str, Any]:

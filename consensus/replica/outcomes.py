@@ -29,7 +29,7 @@ def error_outcome(error: BaseException, fingerprint: object) -> str:
 
 
 def name_of(outcome: str) -> str:
-    """Return the outcome as release 0.5.0 has it."""
+    """Return the class of an error, without its fingerprint."""
     return outcome if outcome.startswith(_STATE_HASH) else outcome.partition("\t")[0]
 
 

@@ -20,17 +20,17 @@ BEHIND: Final = "it has not applied what its leader has committed yet"
 
 
 def why_not_ready(facts: Mapping[str, Any]) -> str | None:
-    """Judge a member's response to the command "status". Those of earlier releases lack some of the facts."""
+    """Judge a member's response to the command "status"."""
     reasons = {
         f"it is {facts['state']}": facts["state"] != "running",
         "it was removed from the group": facts["is_removed"],
-        str(facts.get("corruption")): facts.get("corruption"),
+        str(facts["corruption"]): facts["corruption"],
         f"its state machine has been stalled for {facts['stalled_s']:g} s": facts["stalled_s"],
         "it has lost operations, and waits for a leader that has them":
-            facts.get("lacks_acknowledged") and facts["leader"] is None,
+            facts["lacks_acknowledged"] and facts["leader"] is None,
         "it knows no leader": facts["leader"] is None,
-        "it has not caught up yet": facts.get("lacks_acknowledged") or facts.get("is_joining"),
-        BEHIND: facts.get("is_behind")}
+        "it has not caught up yet": facts["lacks_acknowledged"] or facts["is_joining"],
+        BEHIND: facts["is_behind"]}
     return next((text for text, applies in reasons.items() if applies), None)
 
 

@@ -506,7 +506,7 @@ class RaftReplica(ReplicaCalls):
         self._trail.note("closed")
         self._life = Life.CLOSED
         await self._transport.stop()
-        if self._service is not None:       # Peers take a port without this service for that of an earlier release.
+        if self._service is not None:       # Peers take a port without this service for a member that abstains.
             self._service.close()
         if self._installing is not None:
             await asyncio.wait([self._installing])

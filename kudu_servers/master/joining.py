@@ -178,7 +178,7 @@ class Joining:
             _log.info("the master at %s has added this master to the Raft configuration", leader.address)
             return None
         former = _predecessor(leader, own, self._base.uuid.encode())
-        if former and response.error.code == MasterError.MASTER_ALREADY_PRESENT:    # Kudu, or release 0.6.0 or older
+        if former and response.error.code == MasterError.MASTER_ALREADY_PRESENT:    # The leader runs Kudu.
             masters = ",".join(self._group.listed) or leader.address
             return (f"the leader master at {leader.address} does not replace the former master at this address by "
                     f"itself; run {command('master', 'remove', masters, own, f'--master_uuid={former}')}")

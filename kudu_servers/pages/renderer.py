@@ -31,9 +31,8 @@ _TONES: Final = {**dict.fromkeys(("RUNNING", "LEADER", "HEALTHY", "LIVE", "COMPL
                  **dict.fromkeys(("FAILED", "FAILED_UNRECOVERABLE", "DEAD", "UNAVAILABLE", "failed"), "bad"),
                  **dict.fromkeys(("CANDIDATE", "PRE_CANDIDATE", "UNDER_REPLICATED", "BOOTSTRAPPING", "RECOVERING",
                                   "DEGRADED", "WARNING", "EXPIRED"), "doubt")}
-# The errors of a server that quote a row (_native/columns/merge.pyx). Peers pass them on as text, and those of
-# version 0.2.0 word them differently.
-_QUOTED_KEY: Final = re.compile(r"(the row (?:with|of) key |(?:in key order|of their keys,) at key ).*", re.DOTALL)
+# The errors of a server that quote a row (_native/columns/merge.pyx). Peers pass them on as text.
+_QUOTED_KEY: Final = re.compile(r"(the row with key |in key order at key ).*", re.DOTALL)
 _ENVIRONMENT: Final = jinja2.Environment(
     loader=jinja2.PackageLoader("kudu_servers.pages", "assets"), autoescape=True, undefined=jinja2.StrictUndefined,
     auto_reload=False, trim_blocks=True, lstrip_blocks=True)

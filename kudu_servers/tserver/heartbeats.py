@@ -4,7 +4,7 @@
 - A full report is sent after any failure, when the master asks for one, when that master has become the leader, and
   every half hour. So no change is lost, and the master gets the tombstones of dropped tables deleted.
 - Each master has its own task, so one that hangs delays no other.
-- Our masters name all masters in each response. Kudu's, and ours up to release 0.6.0, are asked now and then.
+- Our masters name all masters in each response. Kudu's are asked now and then.
 May not touch: files. Runs on the event loop.
 """
 import asyncio

@@ -85,8 +85,8 @@ class SingleServer:
         said = response.msg if response.result == _FLAG_NOT_SAFE else f"{code}: {response.msg}" \
             if response.msg else code
         advice = "get_flags --all_flags lists the flags"
-        if response.result == _FLAG_NOT_SAFE:   # servers of version 0.2 refuse some flags even by force
-            advice = "restart the server with this flag" if force else "--force, to change the flag at runtime anyway"
+        if response.result == _FLAG_NOT_SAFE:
+            advice = "--force, to change the flag at runtime anyway"
         raise statuses.cluster_error(statuses.REMOTE_ERROR, f"{name}={value}: {said}", advice=advice)
 
     async def quiescing(self, *, change_to: bool | None = None) -> pb.QuiesceTabletServerResponsePB:

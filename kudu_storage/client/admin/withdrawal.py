@@ -67,7 +67,7 @@ class Withdrawal:
             await deadline.pause(None, f"waiting for the last heartbeat of {self._uuid}")
 
     async def _resume_heartbeats(self, interval_ms: int) -> None:
-        """Kudu's servers, and ours up to 0.4.0, first wait out an interval that has begun."""
+        """Kudu's servers first wait out an interval that has begun."""
         await self._set_interval(interval_ms)
         deadline, now = Deadline(_RESUME_S + interval_ms / 500), asyncio.get_running_loop().time
         while True:

@@ -4,7 +4,6 @@ from __future__ import annotations
 import base64
 import json
 import random
-import re
 import zlib
 from pathlib import Path
 
@@ -17,6 +16,7 @@ from consensus.replica.outcome_file import Stored, read_stored, snapshot_field, 
 from consensus.replica.outcomes import Outcomes
 from kudu_servers.base.mount_points import record_mount_points
 from kudu_storage import Log
+from kudu_storage._native.base import bytes_field
 from kudu_storage.errors import BadChecksum, BadFormat, DiskError, NewerVersion
 from kudu_storage.fs import Disk
 from kudu_storage.fs.files import kinds
@@ -88,13 +88,15 @@ def test_the_checksums_of_former_files_are_still_verified(kind, former, value):
             parsed(kind, corrupt)
 
 
-def test_outcomes_of_an_earlier_release_are_read_and_keep_their_form_in_a_snapshot(tmp_path):
+def test_outcomes_of_an_earlier_release_are_read_and_a_snapshot_has_a_form_that_it_reads(tmp_path):
     stored = Stored(Outcomes(1, 9, [4], ["KeyError\tab"]), 9, versions={"a": 2}, term=3)
     (path := tmp_path / "file").write_bytes(OUTCOMES)
     assert read_stored(str(path)) == stored == stored_in_snapshot(snapshot_field(stored))
-    # Release 0.6.0 takes the absent facts about losses for 0 and false.
-    former = re.sub(rb'(\\"(group_id|had_snapshot)\\": \w+, |(?<=crc32c )\d+)', b"", OUTCOMES)
-    assert re.sub(rb"(?<=crc32c )\d+", b"", snapshot_field(stored)) == b"\xc2\x7f\xc4\x02" + former
+    assert stored_in_snapshot(bytes_field(2040, OUTCOMES)) == stored
+    assert snapshot_field(stored) == bytes_field(2040, (        # Release 0.7.0 reads these bytes as `stored`.
+        rb'{"outcomes": [1, 9, [4], ["KeyError\tab"]], "agreed_index": 9, "is_open": false, "versions": {"a": 2, '
+        rb'"\u0000{\"older\": [2, 0, 0], \"uses\": {}, \"earlier\": null, \"first_version\": 0, \"owed_index\": 0, '
+        rb'\"led_terms\": [0], \"term\": 3}": 0, "\u0000crc32c 4092655993": 0}, "diverged_index": 0}'))
     path.write_bytes(OUTCOMES.replace(b"[4]", b"[5]"))
     with pytest.raises(BadChecksum):
         read_stored(str(path))

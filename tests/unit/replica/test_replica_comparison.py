@@ -213,7 +213,7 @@ async def test_a_new_member_gets_what_the_database_had_before_the_group(tmp_path
 
 
 @in_loop
-async def test_a_member_of_an_earlier_release_abstains_and_the_others_still_compare(tmp_path):
+async def test_a_member_without_the_service_abstains_and_the_others_still_compare(tmp_path):
     async def no_such_method(*_):
         raise NoSuchMethod("no such service", code=RpcCode.ERROR_NO_SUCH_SERVICE)
 
