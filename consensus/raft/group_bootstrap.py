@@ -4,13 +4,12 @@ The probe is a VoteRequest that carries the replica's incarnation id (`incarnati
 the probe's number. A new replica responds with its own incarnation id, and any other with the initial members that it
 knows. As soon as a replica knows all incarnation ids, it sends the second round of probes.
 """
-from consensus.raft.bootstrap_probe import BootstrapProbe
 from consensus.raft.effects import Alert, Alerted, Done, PersistOrigin, Role, Send
 from consensus.raft.inputs import FirstStart
 from consensus.raft.messages import VoteRequest, VoteResponse
 from consensus.raft.origin import Founders, Origin, group_id_of
 from consensus.raft.refusals import Refusal
-from consensus.raft.state import State
+from consensus.raft.state import BootstrapProbe, State
 from kudu_storage.common.opid import MINIMUM_OPID, OpId
 
 

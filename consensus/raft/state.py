@@ -26,6 +26,7 @@ from consensus.raft.configuration import Config, Configs
 from consensus.raft.durability import Durability
 from consensus.raft.effects import (
     AbortRounds,
+    Alert,
     Append,
     CommitUpTo,
     Effect,
@@ -48,9 +49,25 @@ from consensus.raft.safe_time import SafeTimes
 from consensus.raft.terms import Terms
 from consensus.raft.timing import Timing, election_wait_us, first_election_wait_us
 from kudu_storage.common.opid import MINIMUM_OPID, OpId
-lazy from consensus.raft.bootstrap_probe import BootstrapProbe
 lazy from consensus.raft.election import Election
 lazy from consensus.raft.leadership import Leadership
+
+
+class BootstrapProbe:
+    """The responses received so far from the other initial members."""
+
+    __slots__ = ("asked", "began_us", "confirmed", "incarnations", "notified", "number", "settled", "token", "without")
+
+    def __init__(self, now_us: int) -> None:
+        self.began_us = now_us
+        self.incarnations: dict[str, int] = {}  # the last reported incarnation ids of the new members
+        self.settled: dict[str, int] = {}       # members that have data, and when each last said so
+        self.number = 0                         # of the last probe
+        self.asked: dict[str, int] | None = None    # all incarnation ids as of that probe; None if some were unknown
+        self.confirmed: set[str] = set()        # members that responded to it with the same incarnation id
+        self.without: frozenset[str] = frozenset()  # members that an operator has excused from responding
+        self.token: object = None               # of the operator's request
+        self.notified: Alert | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -38,12 +38,29 @@ from consensus.replica.manifest import Manifest
 from consensus.replica.snapshot_directories import SnapshotDirectories
 from consensus.replica.snapshots import StateSnapshot
 from consensus.replica.state_machine import StateMachine, has_state_hash
-from consensus.replica.state_record import StateRecord
 from kudu_storage._native.wal import Operation
 from kudu_storage.common.background.blocking import to_the_end, wrap_future
 from kudu_storage.errors import InvalidArgument, ResultUnavailable, Unsupported, WrongType
+from kudu_storage.fs import Disk
+from kudu_storage.wal.loss_record import record_losses
 
 _log = logging.getLogger(__name__)
+
+
+class StateRecord:
+    """Records in a log's directory what is known of the state beyond its index. All methods may raise DiskError."""
+
+    def __init__(self, directory: str, disk: Disk) -> None:
+        self._directory, self._disk = directory, disk
+
+    def begin_load(self) -> None:
+        record_losses(self._directory, self._disk, is_loading=True)
+
+    def end_load(self) -> None:
+        record_losses(self._directory, self._disk, is_loading=False)
+
+    def set_outgrown_bytes(self, size_bytes: int) -> None:
+        record_losses(self._directory, self._disk, outgrown_bytes=size_bytes)
 
 
 class DiskState(StateMachine):

@@ -50,7 +50,7 @@ from consensus.replica.comparison import Comparison
 from consensus.replica.copies import CopySender
 from consensus.replica.directory_transfer import IncomingDirectory, is_part
 from consensus.replica.disk_machine import DiskStateMachine
-from consensus.replica.disk_state import DiskState, check_loadable
+from consensus.replica.disk_state import DiskState, StateRecord, check_loadable
 from consensus.replica.first_start import is_from_former_group
 from consensus.replica.machine_checks import check_machine
 from consensus.replica.membership import Membership
@@ -59,12 +59,10 @@ from consensus.replica.recovery import Found, first_config, open_replica, tablet
 from consensus.replica.removal import RemovalWatch
 from consensus.replica.repair import LOG, METADATA, Repair, advise, is_retained
 from consensus.replica.snapshot_manager import SnapshotManager
-from consensus.replica.snapshots import StateSnapshot, snapshot_path
+from consensus.replica.snapshots import SpoolFile, StateSnapshot, snapshot_path
 from consensus.replica.snapshots import decode as decode_snapshot
-from consensus.replica.spool import SpoolFile
 from consensus.replica.stalls import StallWatch
 from consensus.replica.state_machine import MachineApplier, StateMachine, has_state_hash, versions_of
-from consensus.replica.state_record import StateRecord
 from consensus.replica.status import Life
 from consensus.replica.threadsafe import ThreadsafeCalls
 from consensus.replica.trail import TrailFile

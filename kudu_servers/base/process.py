@@ -12,8 +12,10 @@ import os
 import queue
 import resource
 import signal
+import socket
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -21,12 +23,53 @@ from kudu_servers.base.directories import parse_umask, restrict_permissions
 from kudu_servers.base.event_loop import ServerLoop
 from kudu_servers.base.flags import Flags
 from kudu_servers.base.lifecycle import Server
-from kudu_servers.base.systemd import keep_systemd_informed
 from kudu_storage.common.background.tasks import start_task
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import DiskError
 from kudu_storage.fs.ownership import check_owner
 from kudu_storage.fs.roots import server_roots
+
+_log = logging.getLogger(__name__)
+
+
+# Tells systemd when a server with `Type=notify` has started, and what it is doing. See sd_notify(3).
+# A start is complete once the server listens and has bootstrapped its replicas. It does not depend on other servers:
+# otherwise `systemctl start` of a cluster's first master would wait for the second. Runs on the event loop.
+_STARTING_POLL_S: Final = 0.05
+_POLL_S: Final = 1.0
+
+
+async def keep_systemd_informed(server: Server) -> None:
+    """Report the state of a started server until cancelled. Returns at once if no service manager asks for it."""
+    # The commands that the server runs must not speak for it.
+    if not (path := os.environ.pop("NOTIFY_SOCKET", "")):
+        return
+    sent, has_started, has_warned = "", False, False
+    while True:
+        has_started = has_started or server.has_bootstrapped
+        reason = server.why_not_ready()
+        status = "Ready" if reason is None else f"Not ready: {' '.join(reason.split())}"
+        if (message := "READY=1\n" * has_started + f"STATUS={status}") != sent:
+            try:
+                _send(path, message)
+                sent = message
+            except OSError as error:
+                if not has_warned:
+                    _log.warning("failed to notify systemd at %s, and will keep trying: %s", path, error)
+                has_warned = True
+        try:
+            await asyncio.sleep(_POLL_S if has_started else _STARTING_POLL_S)
+        except asyncio.CancelledError:
+            with suppress(OSError):
+                _send(path, "STATUS=Not ready: the server is stopping")
+            raise
+
+
+def _send(path: str, message: str) -> None:
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sender:
+        sender.setblocking(False)
+        sender.sendto(message.encode(errors="backslashreplace"), "\0" + path[1:] if path.startswith("@") else path)
+
 
 _SIGNALS: Final = (signal.SIGTERM, signal.SIGINT)
 _LEVELS: Final = (logging.INFO, logging.WARNING, logging.ERROR, logging.CRITICAL)
@@ -41,7 +84,6 @@ _YOUNG_OBJECTS_MAX: Final = 5000
 # Older generations are collected after this many collections of the next younger one. With Python's default of ten,
 # deleted replicas and closed connections to peers would wait for hours.
 _YOUNGER_COLLECTIONS_MAX: Final = 2
-_log = logging.getLogger(__name__)
 
 
 def run_until_signal(server: Server, flags: Flags, name: str) -> None:

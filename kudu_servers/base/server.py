@@ -20,10 +20,8 @@ from consensus.transport.peers import default_options
 from consensus.transport.ports import TabletCopier
 from kudu_servers.base.access import Access, Callers
 from kudu_servers.base.clock_bound import ClockBound
-from kudu_servers.base.common_flags import SELF, addresses_of
+from kudu_servers.base.common_flags import SELF, addresses_of, key_provider, negotiation_faults
 from kudu_servers.base.directories import open_directories
-from kudu_servers.base.encryption_flags import key_provider
-from kudu_servers.base.fault_flags import negotiation_faults
 from kudu_servers.base.flags import Flags
 from kudu_servers.base.generic import GenericService, clock_service
 from kudu_servers.base.health import HealthService

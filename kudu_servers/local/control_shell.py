@@ -15,8 +15,7 @@ from kudu_servers.base.flags import Flags
 from kudu_servers.base.security_flags import SECURITY_FLAGS
 from kudu_servers.local.cluster import LocalCluster
 from kudu_servers.local.engines import arguments_of
-from kudu_servers.local.kdc import MiniKdc
-from kudu_servers.local.kerberized import cluster_realm
+from kudu_servers.local.kdc import MiniKdc, cluster_realm
 from kudu_servers.local.layout import LocalServer
 from kudu_servers.local.supervisor import HOST
 from kudu_storage.common.limits import MIB

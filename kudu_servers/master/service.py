@@ -19,14 +19,16 @@ from consensus.transport.codes import AppStatus
 from kudu_servers.base.access import Callers
 from kudu_servers.base.generic import printable
 from kudu_servers.base.heartbeat_extras import (
+    MasterList,
     certificate_of,
     cursor_of,
     enforces_access,
     lacks_space,
+    master_list_of,
     put_enforces_access,
+    put_master_list,
+    vitals_of,
 )
-from kudu_servers.base.master_list import MasterList, master_list_of, put_master_list
-from kudu_servers.base.vitals_wire import vitals_of
 from kudu_servers.master.authorization import enforcement_warning
 from kudu_servers.master.catalog_manager import CatalogManager
 from kudu_servers.master.group import SERVICE, host_port

@@ -12,7 +12,7 @@ from prometheus_client import Metric, generate_latest
 from prometheus_client.registry import Collector
 from prometheus_client.samples import Sample
 
-from kudu_servers.pages.kudu_metrics.histograms import quantiles_s
+from kudu_servers.pages.kudu_metrics.formats import quantiles_s
 from kudu_servers.pages.site import Row, paced
 from kudu_storage._native.base import BOUNDS_S, Durations
 

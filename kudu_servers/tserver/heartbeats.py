@@ -18,15 +18,17 @@ from consensus.transport.addresses import join_address
 from consensus.transport.codes import AppStatus
 from kudu_servers.base.generic import printable
 from kudu_servers.base.heartbeat_extras import (
+    MasterList,
     enforces_access,
     mark_lacking_space,
+    master_list_of,
     put_certificate,
     put_cursor,
     put_enforces_access,
+    put_master_list,
+    put_vitals,
 )
-from kudu_servers.base.master_list import MasterList, master_list_of, put_master_list
 from kudu_servers.base.server import ServerBase
-from kudu_servers.base.vitals_wire import put_vitals
 from kudu_servers.tserver.authorization import ENFORCES
 from kudu_servers.tserver.clock_check import ClockCheck
 from kudu_servers.tserver.relocation import Relocation

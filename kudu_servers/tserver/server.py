@@ -8,10 +8,13 @@
 Runs on the event loop.
 """
 import asyncio
+import contextlib
 import itertools
 import logging
 import os
+from collections.abc import Iterator
 from dataclasses import replace
+from pathlib import Path
 from typing import Any, Final
 
 from consensus.transport.addresses import join_address, split_address
@@ -19,6 +22,7 @@ from consensus.transport.codes import CopyDenial
 from consensus.transport.ports import CopyRequest
 from kudu_servers.base.access import Callers
 from kudu_servers.base.common_flags import addresses_of
+from kudu_servers.base.directories import is_formatted
 from kudu_servers.base.flags import Flags
 from kudu_servers.base.lifecycle import Server
 from kudu_servers.base.replica_flags import tablet_options
@@ -37,7 +41,6 @@ from kudu_servers.tserver.clock_check import ClockCheck
 from kudu_servers.tserver.flags import FLAGS, MASTER_PORT, PORT, scan_options
 from kudu_servers.tserver.heartbeats import Heartbeater
 from kudu_servers.tserver.log_archive import archive_failures, archive_of, with_archive
-from kudu_servers.tserver.lost_directories import advising_erasure
 from kudu_servers.tserver.masters import Masters
 from kudu_servers.tserver.relocation import Relocation, check_not_duplicate
 from kudu_servers.tserver.reports import Reports
@@ -49,14 +52,18 @@ from kudu_storage.common.background.blocking import in_thread
 from kudu_storage.common.background.lasting_executor import LastingExecutor
 from kudu_storage.common.background.tasks import start_task
 from kudu_storage.common.hybrid_time import to_micros
-from kudu_storage.errors import InvalidArgument, Timeout
+from kudu_storage.errors import CorruptionError, InvalidArgument, NewerVersion, NotFound, Timeout
 from kudu_storage.fs import Disk
+from kudu_storage.fs.erasure import erase_command, is_erasable
+from kudu_storage.fs.file_system import all_roots
 lazy from kudu_servers.tserver.pages import TabletServerPages
+
+_log = logging.getLogger(__name__)
+
 
 # Ten for each of 1,000 servers. Kudu has no limit, and its servers abandon a tablet copy that is refused for long.
 _SESSIONS_MAX: Final = 10_000
 _ACCESS_FLAGS: Final = (ENFORCES, "tserver_inject_invalid_authz_token_ratio")
-_log = logging.getLogger(__name__)
 
 
 class TabletServer(Server):
@@ -278,3 +285,20 @@ class TabletServer(Server):
             await asyncio.sleep(self.flags["update_tablet_stats_interval_ms"] / 1000)
             await self._reports.measure()
             await vitals.measure()
+
+
+@contextlib.contextmanager
+def advising_erasure(base: ServerBase) -> Iterator[None]:
+    """Replace the advice of an error in the block, if it shows that a part of the file system is lost or corrupt."""
+    try:
+        yield
+    except (CorruptionError, NotFound, InvalidArgument) as error:
+        roots = base.roots
+        is_within = error.path is not None and any(map(Path(error.path).is_relative_to, all_roots(roots)))
+        is_loss = not is_formatted(roots) if isinstance(error, InvalidArgument) else not isinstance(error, NewerVersion)
+        if is_within and is_loss and is_erasable(roots):
+            error.advice = ("mount all disks, and give the --fs_data_dirs, --fs_metadata_dir and --fs_wal_dir that the "
+                            "server last ran with; if the files are lost for good, and all tablets have a majority "
+                            f"without this server, give up its replicas with {erase_command(roots)} and start it "
+                            "again")
+        raise

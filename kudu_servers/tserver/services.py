@@ -13,10 +13,11 @@ from consensus.transport.codes import AppStatus, TabletError, TabletRefusal, set
 from consensus.transport.configs import config_from
 from kudu_servers.base.generic import printable
 from kudu_servers.tablet_manager.manager import TabletManager
+from kudu_servers.tablet_replica._native import WriteHandler
+from kudu_servers.tablet_replica.replicated import ReplicatedTablet
 from kudu_servers.tserver.authorization import TableAccess
 from kudu_servers.tserver.reports import Reports, status_of
 from kudu_servers.tserver.scans import ScanService
-from kudu_servers.tserver.writes import write_handler
 from kudu_storage.common.protos import enum_name, pb
 from kudu_storage.errors import BadFrame, InvalidArgument, KuduStorageError, ReplicaPresent, Unsupported
 from kudu_storage.fs.consensus_metadata import OPID_INDEX_NONE
@@ -26,6 +27,14 @@ from kudu_storage.rpc.services import Handler, Request, Service, parse_message
 from kudu_storage.tablet.replica.copy.rules import DELETED, TOMBSTONED
 from kudu_storage.tablet.replica.replicated.admission import why_too_large
 
+_log = logging.getLogger(__name__)
+
+
+def write_handler(running: Callable[[str], ReplicatedTablet], access: TableAccess | None = None) -> Handler:
+    """Return the native handler of Write. `running` returns the tablet with an id, or raises TabletRefusal."""
+    return WriteHandler(running, None if access is None else access.check_write).write
+
+
 DATA: Final = "kudu.tserver.TabletServerService"
 ADMIN: Final = "kudu.tserver.TabletServerAdminService"
 # Supported TabletServerFeatures: predicates, padded times, quiescing, bloom filters; the columnar layout (5);
@@ -34,7 +43,6 @@ _ADMIN_FEATURES: Final = (1, 2, 3, 6)
 _DATA_FEATURES: Final = (*_ADMIN_FEATURES, 5, pb.WatchTabletsRequestPB.FEATURE, pb.ScanOrderPB.DESCENDING_SCANS,
                          *pb.WriteConditionsPB.Feature.values(), pb.LeaderReadPB.LEADER_READS)
 _NO_TRANSACTIONS: Final = "this server does not support multi-row transactions"
-_log = logging.getLogger(__name__)
 _Fill = Callable[[Any, Any], Awaitable[None]]
 
 

@@ -1,4 +1,4 @@
-"""Measures the vitals that heartbeats carry to the masters' first page (base/vitals_wire.py).
+"""Measures the vitals that heartbeats carry to the masters' first page (base/heartbeat_extras.py).
 
 Nothing is counted for this on the write path. A tablet that has not changed costs one comparison per measurement,
 unless one of its followers lags. Runs on the event loop; an executor reads row counts under the tablets' locks.
@@ -8,9 +8,9 @@ from operator import attrgetter
 from typing import Final
 from weakref import WeakKeyDictionary
 
+from kudu_servers.base.heartbeat_extras import Lag, Vitals
 from kudu_servers.base.process_memory import resident_bytes
 from kudu_servers.base.server import ServerBase
-from kudu_servers.base.vitals_wire import Lag, Vitals
 from kudu_servers.tablet_manager.manager import TabletManager
 from kudu_servers.tablet_replica.replicated import ReplicatedTablet
 from kudu_servers.tserver.scans import ScanService

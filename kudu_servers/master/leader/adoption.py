@@ -16,8 +16,7 @@ from typing import Final
 
 from kudu_servers.master.leader.catalog import Catalog, Table
 from kudu_servers.master.leader.term import Leader, new_id
-from kudu_servers.master.rules.entries import TabletState, copy_of, ended
-from kudu_servers.master.rules.forgetting import forgotten_before
+from kudu_servers.master.rules.entries import TabletState, copy_of, ended, forgotten_before
 from kudu_servers.master.rules.partitions import rules_message
 from kudu_servers.master.rules.rebuilding import BEFORE_REBUILD, PLACEHOLDER, found_tablet, marker_id, placeholder
 from kudu_servers.master.rules.refusals import MasterRefusal

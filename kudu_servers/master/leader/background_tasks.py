@@ -22,8 +22,7 @@ from kudu_servers.master.leader.catalog import Table, Tablet
 from kudu_servers.master.leader.ddl import removal, replacement
 from kudu_servers.master.leader.term import Leader
 from kudu_servers.master.rules import replication, reports, tables
-from kudu_servers.master.rules.entries import TableState, TabletState, is_soft_deleted
-from kudu_servers.master.rules.forgetting import with_forgotten_before
+from kudu_servers.master.rules.entries import TableState, TabletState, is_soft_deleted, with_forgotten_before
 from kudu_servers.master.rules.placement import machine_count
 from kudu_servers.master.rules.refusals import MasterRefusal
 from kudu_servers.master.rules.reports import Known

@@ -20,9 +20,9 @@ from kudu_servers.master.rules.entries import (
     ended,
     in_state,
     is_soft_deleted,
+    with_forgotten_before,
 )
 from kudu_servers.master.rules.flags import limits_of
-from kudu_servers.master.rules.forgetting import with_forgotten_before
 from kudu_servers.master.rules.placement import Candidate, machine_count
 from kudu_servers.master.rules.refusals import MasterError, MasterRefusal, table_not_found
 from kudu_servers.master.state.sys_catalog import Change, Entry, entry_class

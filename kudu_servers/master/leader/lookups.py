@@ -13,8 +13,7 @@ from kudu_servers.base.generic import printable
 from kudu_servers.master.leader.catalog import Table, Tablet
 from kudu_servers.master.leader.term import Leader
 from kudu_servers.master.rules import tables
-from kudu_servers.master.rules.entries import TableState, is_soft_deleted
-from kudu_servers.master.rules.forgetting import forgotten_before
+from kudu_servers.master.rules.entries import TableState, forgotten_before, is_soft_deleted
 from kudu_servers.master.rules.refusals import MasterError, MasterRefusal
 from kudu_storage.common.protos import pb
 

@@ -61,3 +61,18 @@ def is_soft_deleted(table: pb.SysTablesEntryPB) -> bool:
     is_reserved = table.HasField("soft_deleted_reserved_seconds") and \
         table.soft_deleted_reserved_seconds != NOT_RESERVED
     return bool(table.state == TableState.SOFT_DELETED or (is_reserved and table.state != TableState.REMOVED))
+
+
+# What a table's entry records of the deleted tablets that the catalog has forgotten.
+# With it, a client tells a forgotten tablet from a lost one (ForgottenTabletsPB). Kudu's master skips the field.
+def forgotten_before(table: pb.SysTablesEntryPB) -> int | None:
+    """Return a Unix time before which all forgotten tablets were deleted: 0 if there are none, None if not recorded."""
+    extras = pb.ForgottenTabletsPB.FromString(table.SerializePartialToString())
+    return extras.deleted_before if extras.HasField("deleted_before") else None
+
+
+def with_forgotten_before(table: pb.SysTablesEntryPB, time_s: int) -> pb.SysTablesEntryPB:
+    """Return a copy of the entry in which that time is recorded, unless it has a later one."""
+    extras = pb.ForgottenTabletsPB.FromString(table.SerializePartialToString())
+    extras.deleted_before = max(extras.deleted_before, time_s)
+    return pb.SysTablesEntryPB.FromString(extras.SerializeToString())

@@ -22,8 +22,14 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final, NamedTuple
 
-from kudu_servers.master.rules.entries import TableEntry, TableState, TabletEntry, TabletState, copy_of
-from kudu_servers.master.rules.forgetting import with_forgotten_before
+from kudu_servers.master.rules.entries import (
+    TableEntry,
+    TableState,
+    TabletEntry,
+    TabletState,
+    copy_of,
+    with_forgotten_before,
+)
 from kudu_servers.master.rules.partitions import rules_message
 from kudu_storage.common.limits import COLUMN_ID_MAX
 from kudu_storage.common.majority import is_majority

@@ -9,7 +9,7 @@ from collections import deque
 from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 
-from kudu_servers.base.vitals_wire import Vitals
+from kudu_servers.base.heartbeat_extras import Vitals
 from kudu_servers.master.state.tservers import TServer, TServers
 from kudu_storage._native.base import BOUNDS_S
 

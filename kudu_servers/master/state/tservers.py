@@ -19,8 +19,8 @@ from consensus.transport.addresses import check_callable, join_address
 from consensus.transport.codes import AppStatus
 from consensus.transport.names import is_uuid
 from consensus.transport.service import SERVICE
+from kudu_servers.base.heartbeat_extras import Vitals
 from kudu_servers.base.server import ServerBase
-from kudu_servers.base.vitals_wire import Vitals
 from kudu_servers.master.rules.entries import copy_of
 from kudu_servers.master.rules.placement import Candidate
 from kudu_servers.master.rules.refusals import MasterRefusal, quoted

@@ -11,7 +11,7 @@ from typing import Final
 
 from consensus.transport.addresses import join_address
 from kudu_servers.base.generic import printable
-from kudu_servers.base.vitals_wire import Lag
+from kudu_servers.base.heartbeat_extras import Lag
 from kudu_servers.master.leader.catalog import Catalog, Table
 from kudu_servers.master.state.load_history import INTERVAL_S, SPAN_S, History
 from kudu_servers.master.state.tservers import UNRESPONSIVE_AFTER_S

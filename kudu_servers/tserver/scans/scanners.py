@@ -12,26 +12,79 @@
   when the block cache evicts them.
 """
 import asyncio
+import functools
 import secrets
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from enum import Enum, auto
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from consensus.transport.codes import AppStatus, TabletError, TabletRefusal
 from kudu_servers.tablet_replica.memory_gate import MemoryGate, ScanGrant
 from kudu_servers.tserver.scans.options import ScanOptions
 from kudu_servers.tserver.scans.ports import Readable
 from kudu_servers.tserver.scans.refusals import READ_ERRORS, busy
-from kudu_servers.tserver.scans.workers import Workers
 from kudu_storage._native.base import Durations
+from kudu_storage.common.background.loop_pool import LoopPool
 from kudu_storage.common.limits import MIB
+from kudu_storage.common.process.tracebacks import drop_tracebacks
 from kudu_storage.common.shortages import is_shortage
 from kudu_storage.errors import CorruptionError, KuduStorageError
 from kudu_storage.rpc import CallRefused, RpcCode
 from kudu_storage.rpc.services import Peer
 from kudu_storage.tablet.scans.served_scan import ScanBatch, ServedScan
+
+
+# The threads that read rows for scans. They start on demand. All methods must be called on the event loop.
+# A cancelled future says nothing about its thread, so the jobs of each tablet are tracked until they have ended.
+class Workers:
+    """A thread pool. Its queue holds at most one job for each scanner, and one more for each that has ended."""
+
+    def __init__(self, thread_count_max: int) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._pool = LoopPool(self._loop, "scan", thread_count_max)
+        self._unfinished: dict[asyncio.Future[Any], str] = {}       # the tablet of each job
+        self._one_finished = asyncio.Event()
+
+    def run[Result](self, tablet_id: str, work: Callable[[], Result]) -> asyncio.Future[Result]:
+        """Queue work for a tablet. It is skipped if its future is cancelled before it starts."""
+        future: asyncio.Future[Result] = self._loop.create_future()
+        self._unfinished[future] = tablet_id
+        self._pool.submit(functools.partial(_unless_cancelled, work, future), functools.partial(self._finish, future))
+        return future
+
+    async def until_done_with(self, tablet_id: str) -> None:
+        """Wait for the jobs that the tablet has now. Scans that outlive their tablet keep adding others."""
+        jobs = {future for future, owner in self._unfinished.items() if owner == tablet_id}
+        while not jobs.isdisjoint(self._unfinished):
+            self._one_finished.clear()
+            await self._one_finished.wait()
+
+    async def close(self) -> None:
+        """Wait for the queued work, and stop the threads."""
+        while self._unfinished:
+            await self.until_done_with(next(iter(self._unfinished.values())))
+        self._pool.close()
+
+    def _finish(self, future: asyncio.Future[Any], result: object) -> None:
+        del self._unfinished[future]
+        self._one_finished.set()
+        if future.cancelled():
+            return
+        if isinstance(result, BaseException):
+            future.set_exception(result)
+        else:
+            future.set_result(result)
+
+
+def _unless_cancelled(work: Callable[[], object], future: asyncio.Future[Any]) -> object:
+    try:
+        return None if future.cancelled() else work()
+    except READ_ERRORS as error:
+        drop_tracebacks(error)
+        return error
+
 
 FINISHED_SCANS_MAX: Final = 100
 RECONNECT_S: Final = 2.0        # how long a scanner waits for its disconnected client while memory is short

@@ -16,7 +16,7 @@ from kudu_servers.tablet_replica import responses
 from kudu_servers.tablet_replica.bootstrap import open_tablet
 from kudu_servers.tablet_replica.replicated import ReplicatedTablet
 from kudu_servers.tablet_replica.shared import Shared, TabletOptions
-from kudu_servers.tserver.writes import write_handler
+from kudu_servers.tserver.services import write_handler
 from kudu_storage._native.base import HybridClock
 from kudu_storage.common.protos import message_class
 from kudu_storage.fs.consensus_metadata import write_consensus_metadata

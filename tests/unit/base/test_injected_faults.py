@@ -12,7 +12,7 @@ from support.servers.secured import SERVICE, introduced, opened, running_realm, 
 from support.servers.tablet_calls import COLUMNS, code, tablet_id
 from support.waiting import in_loop, until
 
-from kudu_servers.base.fault_flags import FAULT_FLAGS, negotiation_faults
+from kudu_servers.base.common_flags import FAULT_FLAGS, negotiation_faults
 from kudu_servers.base.flags import Flags
 from kudu_storage.errors import AuthenticationRefused, NegotiationFailed, RemoteError
 from kudu_storage.rpc import ConnectionOptions, RpcCode

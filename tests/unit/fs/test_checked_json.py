@@ -14,7 +14,7 @@ from consensus.raft.configuration import Config
 from consensus.replica.address_book import Given, open_book
 from consensus.replica.outcome_file import Stored, read_stored, snapshot_field, stored_in_snapshot
 from consensus.replica.outcomes import Outcomes
-from kudu_servers.base.mount_points import record_mount_points
+from kudu_servers.base.directories import record_mount_points
 from kudu_storage import Log
 from kudu_storage._native.base import bytes_field
 from kudu_storage.errors import BadChecksum, BadFormat, DiskError, NewerVersion

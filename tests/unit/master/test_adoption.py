@@ -5,8 +5,7 @@ import pytest
 
 from kudu_servers.master.leader.adoption import _adoption
 from kudu_servers.master.leader.catalog import Catalog
-from kudu_servers.master.rules.entries import TableEntry, TabletState, ended
-from kudu_servers.master.rules.forgetting import with_forgotten_before
+from kudu_servers.master.rules.entries import TableEntry, TabletState, ended, with_forgotten_before
 from kudu_servers.master.rules.rebuilding import PLACEHOLDER, found_tablet
 from kudu_servers.master.state.sys_catalog import Entry
 from kudu_storage.common.protos import pb

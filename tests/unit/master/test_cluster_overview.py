@@ -17,7 +17,7 @@ from consensus.member._native import LogMarks
 from consensus.member.peer_lag import lag
 from consensus.raft.progress import Progress
 from consensus.raft.status import PeerStatus
-from kudu_servers.base.vitals_wire import LAGS_MAX, Lag, Vitals, put_vitals, vitals_of
+from kudu_servers.base.heartbeat_extras import LAGS_MAX, Lag, Vitals, put_vitals, vitals_of
 from kudu_servers.master import Master
 from kudu_servers.master.state import load_history, tservers
 from kudu_servers.master.views import overview  # noqa: F401  # It copies a constant that the tests patch.

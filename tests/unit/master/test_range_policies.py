@@ -9,7 +9,7 @@ import pytest
 from support.servers.timed_tables import DAY_S, configs
 
 from kudu_servers.local.tables import schema_of
-from kudu_servers.master.rules.forgetting import forgotten_before, with_forgotten_before
+from kudu_servers.master.rules.entries import forgotten_before, with_forgotten_before
 from kudu_servers.master.rules.range_policies import set_policy, stored_policy
 from kudu_servers.master.rules.refusals import MasterRefusal
 from kudu_storage.client.admin.ranges.planner import Planner

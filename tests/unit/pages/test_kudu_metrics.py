@@ -13,7 +13,7 @@ from support.servers.web_pages import fetch, json_at, samples_at, text_at, value
 from support.waiting import in_loop, until_result
 
 from kudu_servers.pages.kudu_metrics.definitions import DEFINITIONS
-from kudu_servers.pages.kudu_metrics.histograms import QUANTILES, estimates_s, quantiles_s
+from kudu_servers.pages.kudu_metrics.formats import QUANTILES, estimates_s, quantiles_s
 from kudu_servers.tserver.server import TabletServer
 from kudu_storage._native.base import Durations
 from kudu_storage.errors import ServerTooBusy

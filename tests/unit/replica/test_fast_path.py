@@ -21,7 +21,7 @@ import consensus
 import kudu_storage
 from consensus.raft.inputs import Quiesce
 from consensus.raft.messages import RunElection, UpdateRequest
-from consensus.replica.spool import SpoolFile
+from consensus.replica.snapshots import SpoolFile
 from consensus.transport import Endpoint
 from consensus.transport.snapshot_transfer import CopyingTransport
 from kudu_storage._native.testing import RecordingDisk

@@ -14,7 +14,7 @@ from support.waiting import WAIT_S, in_loop
 from consensus.member.reads import Reads
 from consensus.transport.codes import AppStatus, TabletError
 from kudu_servers.tserver.scans.service import ScanService
-from kudu_servers.tserver.writes import write_handler
+from kudu_servers.tserver.services import write_handler
 from kudu_storage.client.cluster.leader_search import REQUIRES_BARRIER, REQUIRES_LEADER
 from kudu_storage.common.protos import pb
 from kudu_storage.rpc import CallOptions, Proxy

@@ -21,7 +21,7 @@ from kudu_servers.tserver.scans.new_scan import READ_AT_SNAPSHOT, READ_LATEST, R
 from kudu_servers.tserver.scans.options import ScanOptions
 from kudu_servers.tserver.scans.service import ScanService
 from kudu_servers.tserver.server import TabletServer
-from kudu_servers.tserver.writes import write_handler
+from kudu_servers.tserver.services import write_handler
 from kudu_storage._native.base import HybridClock, system_us
 from kudu_storage.common.hybrid_time import from_micros
 from kudu_storage.common.protos import message_class

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from consensus.replica.spool import SpoolFile
+from consensus.replica.snapshots import SpoolFile
 from consensus.transport.snapshot_transfer import (
     SNAPSHOT_BYTES_MAX,
     Inbox,

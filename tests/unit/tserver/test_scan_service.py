@@ -38,6 +38,7 @@ from kudu_servers.tablet_replica.memory_gate import MemoryGate
 from kudu_servers.tserver.scans import ScanOptions, scanners
 from kudu_servers.tserver.scans import new_scan as new_scan_module
 from kudu_servers.tserver.scans.new_scan import NewScan
+from kudu_servers.tserver.scans.scanners import Workers
 from kudu_servers.tserver.scans.selections import (
     BOUND_BYTES_MAX,
     PREDICATE_COUNT_MAX,
@@ -45,7 +46,6 @@ from kudu_servers.tserver.scans.selections import (
     VALUE_COUNT_MAX,
     selection_of,
 )
-from kudu_servers.tserver.scans.workers import Workers
 from kudu_storage import Tablet
 from kudu_storage._native.stores import thread_reads
 from kudu_storage.common.hybrid_time import from_micros

@@ -6,7 +6,7 @@ import weakref
 
 from support.thread_limit import thread_limit
 
-from kudu_servers.tserver.scans.workers import Workers
+from kudu_servers.tserver.scans.scanners import Workers
 from kudu_storage.errors import DiskError
 
 
