@@ -155,8 +155,9 @@ def _check_tablet(roots: ServerRoots, superblock: Superblock) -> None:
         raise Unsupported(f"{table} archives its log to {archive.location}, and a node does not", path=path,
                           advice=f"{command('wal', 'reset_archive', log)}, and back up the node as a cluster")
     if consumers := consumer_names(log):
-        raise Unsupported(f"the log of {table} has the consumers {', '.join(consumers)}, and a node's has none",
-                          path=path, advice="the tablet's log.drop_consumer(), and later the table's changes()")
+        raise Unsupported(f"the log of {table} has the consumers {', '.join(consumers)}, but a node's tables "
+                          "cannot have consumers", path=path,
+                          advice="the tablet's log.drop_consumer(), and later the table's changes()")
     if newest > now() + from_micros(AHEAD_US_MAX):
         raise Unsupported(f"{table} has used timestamps up to {to_datetime(newest):%Y-%m-%d %H:%M:%S} UTC, and nodes "
                           "accept none that are so far ahead of their clocks", path=path,

@@ -1,5 +1,4 @@
 """`kudu-storage cluster doctor`: prints the findings of client/admin/doctor, with commands to paste."""
-import shlex
 import sys
 from collections.abc import Iterator, Sequence
 from typing import Final
@@ -11,6 +10,7 @@ from kudu_storage.cli.online.command import OnlineCommand
 from kudu_storage.cli.online.connection import Connection, with_connection, with_masters
 from kudu_storage.cli.output import ByteExactOutput
 from kudu_storage.cli.tls_options import TLS_OPTIONS
+from kudu_storage.common.shell import shell_text
 lazy from kudu_storage.client.admin.advice import Command, Step, listed
 lazy from kudu_storage.client.admin.doctor.diagnosis import diagnose
 lazy from kudu_storage.client.admin.doctor.examination import examine
@@ -99,11 +99,4 @@ def command_line(command: Command, connection_flags: Sequence[str] = ()) -> str:
     flags = [*command.flags, *(() if command.is_offline else connection_flags)]
     words = [*flags, "--", *command.arguments] if any(word.startswith("-") for word in command.arguments) \
         else [*command.arguments, *flags]
-    return " ".join(["kudu-storage", command.name, *map(_quoted, words)])
-
-
-def _quoted(word: str) -> str:
-    if word.isprintable():
-        return shlex.quote(word)
-    return "$'" + "".join(chr(byte) if chr(byte).isascii() and chr(byte).isalnum() else f"\\{byte:03o}"
-                          for byte in word.encode("utf-8", "surrogateescape")) + "'"
+    return shell_text("kudu-storage", *command.name.split(), *words)

@@ -1,7 +1,6 @@
 """`kudu-storage cluster ok_to_stop` and `rolling_restart`. The work is in client/admin/restarts."""
 import asyncio
 import re
-import shlex
 import shutil
 import subprocess
 import sys
@@ -20,6 +19,7 @@ from kudu_storage.client.admin.restarts.rolling import Target
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.common.process.process_tree import end_process_tree
+from kudu_storage.common.shell import shell_command, shell_text
 from kudu_storage.errors import InvalidArgument, NotFound
 lazy from kudu_storage.client.admin import leader_rebalancer
 lazy from kudu_storage.client.admin.advice import listed
@@ -44,7 +44,7 @@ def commands_for(template: Sequence[str], targets: Iterable[Target]) -> dict[Tar
     for target in targets:
         command = _filled(template, target)
         if (other := by_command.setdefault(command, target)) != target:
-            raise InvalidArgument(f"the command is the same for {other} and {target}: {shlex.join(command)}",
+            raise InvalidArgument(f"the command is the same for {other} and {target}: {shell_text(*command)}",
                                   advice="placeholders that tell them apart, such as {host}, {kind} and {port}")
         if shutil.which(command[0]) is None:
             raise NotFound(f"{command[0]!r:.200} is not an executable program",
@@ -69,7 +69,7 @@ def _filled(template: Sequence[str], target: Target) -> tuple[str, ...]:
 
 async def run_command(command: Sequence[str], timeout_s: float) -> None:
     """Run a command with this process's output. It is ended on a timeout or a cancellation. Raises ClusterError."""
-    deadline, what = Deadline(timeout_s), f"the command `{shlex.join(command)}`"
+    deadline, what = Deadline(timeout_s), f"the command {shell_command(*command)}"
     try:
         process = subprocess.Popen(command, stdin=subprocess.DEVNULL)
     except OSError as error:
@@ -145,13 +145,13 @@ def rolling_restart(masters: tuple[Address, ...], template: tuple[str, ...], con
         commands = commands_for(template, rolling.left)
         if dry_run:
             for target, command in commands.items():
-                _say(f"Would restart {target} with: {shlex.join(command)}")
+                _say(f"Would restart {target} with: {shell_text(*command)}")
             return
         try:
             connected.run(rolling.run(lambda target: run_command(commands[target], wait_secs)))
         finally:
             if rolling.left:
-                left = shlex.quote(",".join(str(target.address) for target in rolling.left))
+                left = shell_text(",".join(str(target.address) for target in rolling.left))
                 _say(f"The rolling restart is not complete. To continue it, add --servers={left}")
         _say(f"Restarted {counted(len(commands), 'server')}.")
         if rebalance_leaders:

@@ -97,7 +97,7 @@ class _Object:
             raise self.wrong(name, value, "an integer") from None
         return found
 
-    def truth(self, name: str) -> bool:
+    def boolean(self, name: str) -> bool:
         value = self._left.pop(name, False)
         if not isinstance(value, bool):
             raise self.wrong(name, value, "true or false")
@@ -161,7 +161,7 @@ def _add_column(builder: SchemaBuilder, given: _Object) -> None:
     if kind.lower() not in TYPES:
         raise given.wrong("column_type", kind, f"one of {', '.join(TYPES).upper()}")
     spec = builder.add_column(
-        name, kind, nullable=given.truth("is_nullable"), comment=given.text("comment"),
+        name, kind, nullable=given.boolean("is_nullable"), comment=given.text("comment"),
         encoding=given.choice("encoding", ENCODINGS), compression=given.choice("compression", COMPRESSIONS),
         block_size=given.number("cfile_block_size"))
     attributes = given.one("type_attributes", lambda inner: {
