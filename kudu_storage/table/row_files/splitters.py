@@ -96,7 +96,7 @@ class Dialect:
         self._row = re.compile(rf"((?:{field.replace('(', '(?:', 1)}{mark})*+)(?:{field}(\r\n?|\n|\Z)?)?", re.DOTALL)
         # Rows that pyarrow reads as this grammar does, and that are not empty. The pattern is for RE2.
         quoted, rest = r'"[^"\\]*"' if escape else r'"([^"]|"")*"', rf"[^{mark}\r\n]*"
-        self.regular = None if skip_blanks else (rf'^(([ \t]*{mark})*({quoted}|[ \t]*[^" \t{mark}\r\n]{rest})'
+        self.regular = None if skip_blanks else (rf'^\n(([ \t]*{mark})*({quoted}|[ \t]*[^" \t{mark}\r\n]{rest})'
                                                  rf'({mark}({quoted}|[^"{mark}\r\n]{rest})?)*(\r\n?|\n))*$')
 
     def row(self, text: str, at: int) -> CsvRow:
@@ -163,13 +163,14 @@ class CsvSplitter(Splitter):
                 rows.append(self._dialect.joined(fields + [""] * (len(self._positions) - len(fields))))
                 lines.append(line)
             at, line = end, line + line_ends(text, at, end)
-        return Batch(*(self._columns("".join(rows)) if rows else (0, {})), errors, lambda: lines), at
+        return Batch(*(self._columns(_data("".join(rows))) if rows else (0, {})), errors, lambda: lines), at
 
     def _regular(self, text: str) -> tuple[int, dict[int, Fields]] | None:
+        pattern = self._dialect.regular
         # A row may still have bad bytes, or another number of fields.
         with contextlib.suppress(UnicodeEncodeError, pyarrow.ArrowInvalid):
-            if self._dialect.regular and compute.match_substring_regex(text.encode(), self._dialect.regular).as_py():
-                return self._columns(text)
+            if pattern and compute.match_substring_regex(data := _data(text), pattern).as_py():
+                return self._columns(data)
         return None
 
     def _is_empty(self, text: str, row: CsvRow) -> bool:
@@ -188,33 +189,38 @@ class CsvSplitter(Splitter):
         found = UNDECODED.search(text)
         return undecoded_error(found[0], self._encoding, line) if found else None
 
-    def _columns(self, text: str) -> tuple[int, dict[int, Fields]]:
-        table, columns = self._table(text, [""]), {}
+    def _columns(self, data: Any) -> tuple[int, dict[int, Fields]]:
+        table, columns = self._table(data, [""]), {}
         for place, position in enumerate(self._positions):
             if position == LEFT_OUT:
                 continue
             texts = table.column(place).combine_chunks()
             columns[position] = Fields(texts)
             if (words := self._words.get(position)) and (is_word := is_among(texts, words)).true_count:
-                if '"' in text:
-                    is_word = self._table(text, words, str(place)).column(0).combine_chunks().is_null()
+                if b'"' in data.as_py():
+                    is_word = self._table(data, words, str(place)).column(0).combine_chunks().is_null()
                 columns[position] = Fields(without(is_word, texts), without(compute.invert(is_word), texts))
         return table.num_rows, columns
 
-    def _table(self, text: str, nulls: Collection[str], *only: str) -> Any:
-        # pyarrow's thread may release the buffer, and would need the GIL for one of Python's. The first line keeps it
-        # from taking a field's U+FEFF for a byte-order mark.
-        data = pyarrow.BufferOutputStream()
-        data.writelines([b"\n", text.encode()])
+    def _table(self, data: Any, nulls: Collection[str], *only: str) -> Any:
+        buffer = data.as_buffer()
         names = list(map(str, range(len(self._positions))))
-        reading = csv.ReadOptions(column_names=names, skip_rows=1, use_threads=False, block_size=data.tell())
+        reading = csv.ReadOptions(column_names=names, skip_rows=1, use_threads=False, block_size=buffer.size)
         parsing = csv.ParseOptions(delimiter=self._dialect.separator, newlines_in_values=True,
                                    ignore_empty_lines=False)
         converting = csv.ConvertOptions(
             column_types=dict.fromkeys(names, pyarrow.string()), include_columns=only, check_utf8=False,
             null_values=list(nulls), strings_can_be_null=True, quoted_strings_can_be_null=False)
         # read_csv() would replace the program's signal handlers while it runs.
-        return csv.open_csv(data.getvalue(), reading, parsing, converting).read_all()
+        return csv.open_csv(buffer, reading, parsing, converting).read_all()
+
+
+def _data(text: str) -> Any:
+    """Copy rows into Arrow's memory, which its threads can release without the GIL.
+
+    The empty first line keeps pyarrow from taking a field's U+FEFF for a byte-order mark.
+    """
+    return pyarrow.scalar(f"\n{text}", "binary")
 
 
 # -- JSON --------------------------------------------------------------------------------------------------------------

@@ -97,7 +97,8 @@ class TextRowsFile:
         for batch in self._batches(self._text.pieces(source.start()) if source.is_regular else [self._text.head]):
             for position, fields in batch.fields.items():
                 self.spellings[position].weigh(fields, batch.lines, self._options)
-            if is_enough():
+            # No pass gets beyond a batch of nothing but errors, such as one of a file in another format.
+            if is_enough() or len(batch.errors) == batch.row_count > self._options.errors_max:
                 return
 
     def _position_of(self, key: str, line: int) -> int:

@@ -91,6 +91,14 @@ def test_a_name_that_comes_late_in_json_is_a_column_of_all_rows(tmp_path: Path) 
         assert values(rows) == [None] * FILLING + ["x"]
 
 
+def test_inspection_ends_where_no_row_can_be_read(tmp_path: Path) -> None:
+    """An unknown key in the last line would fail the opening."""
+    path = tmp_path / "rows.jsonl"
+    path.write_text(f"{{'v': '{'x' * 10_000}'}}\n" * 200 + '{"unknown": 1}\n')
+    with open_rows(path, table(("v", kudu.string))) as rows, pytest.raises(RowFileError, match="line 1: invalid JSON"):
+        values(rows)
+
+
 def test_packed_files_are_looked_at_and_read_from_their_start(tmp_path: Path) -> None:
     path = tmp_path / "rows.csv.gz"
     path.write_bytes(gzip.compress(lines("01.02.2026", "31.12.2026").encode(), 1))
