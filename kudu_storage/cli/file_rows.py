@@ -7,7 +7,7 @@ from typing import Any, Final
 import click
 
 from kudu_storage.cli.progress import ProgressLine
-lazy from kudu_storage.common.shell import shell_words
+lazy from kudu_storage.common.shell import shell_text
 lazy from kudu_storage.errors import KuduStorageError, RowFileError
 lazy from kudu_storage.schema.schema import Schema
 lazy from kudu_storage.table.row_files.options import ReadOptions
@@ -98,12 +98,12 @@ def in_flags(error: KuduStorageError) -> KuduStorageError:
 
 def _flags(option: str, value: object) -> str:
     if isinstance(value, dict):
-        return " ".join(shell_words("--column", f"{name}={column or ''}") for name, column in value.items())
+        return " ".join(shell_text("--column", f"{name}={column or ''}") for name, column in value.items())
     if isinstance(value, tuple):
-        return " ".join(shell_words("--null", word) for word in value or ("",))
+        return " ".join(shell_text("--null", word) for word in value or ("",))
     if isinstance(value, bool):
         return f"--{option}" if value else f"--{option} no"
-    return shell_words(f"--{option}", "tab" if value == _TAB else str(value))
+    return shell_text(f"--{option}", "tab" if value == _TAB else str(value))
 
 
 def show_reading(path: Path, table: Schema, format: Any, options: ReadOptions, *, quiet: bool,
