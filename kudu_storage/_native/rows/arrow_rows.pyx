@@ -215,7 +215,7 @@ cdef class ArrowRows:
         if not self.fields[i].is_copy_for(column.type.name):
             return False
         module = type(self.source).__module__
-        if not module.startswith("kudu_storage.") or module.startswith("kudu_storage.row_files."):
+        if not module.startswith("kudu_storage.") or module.startswith("kudu_storage.table.row_files."):
             warn_of_unreadable(column)
         return True
 
