@@ -14,8 +14,8 @@ from support.real_kudu.fork_server import ForkServer
 import kudu_storage
 
 pytest_plugins = [f"support.plugins.{name}"
-                  for name in ("crash_counts", "durations", "encrypted", "late", "timeouts", "tiers", "forked",
-                               "parallel")]
+                  for name in ("bytecode", "crash_counts", "durations", "encrypted", "late", "timeouts", "tiers",
+                               "forked", "parallel")]
 
 os.environ["PYTHONPATH"] = str(Path(kudu_storage.__file__).parents[1])
 os.environ["PYTHONSAFEPATH"] = "1"
