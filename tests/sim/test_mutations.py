@@ -35,7 +35,7 @@ def test_a_test_catches_its_mutation(mutation: Mutation, tmp_path: Path) -> None
 @pytest.mark.slow
 def test_a_change_that_is_no_bug_is_not_noticed(tmp_path: Path) -> None:
     """Else all of this would show nothing."""
-    harmless = replace(QUICK[0], old="import annotations\n", new="import annotations\n\n")
+    harmless = replace(QUICK[0], old="import errno\n", new="import errno\n\n")
     mutated(harmless, tmp_path / "log")
     assert by_test(harmless, tmp_path / "log") is None
     core = replace(CHOSEN[0], old="voter_count // 2 + 1", new="1 + voter_count // 2")
