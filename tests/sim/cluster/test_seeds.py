@@ -24,7 +24,7 @@ from sim.cluster.timeline import readable
 from sim.mutate import BUILT
 
 pytestmark = pytest.mark.real_kernel
-SEED_COUNT = 15
+SEED_COUNT = 4      # `.ci/run search` runs ten times as many, and 2,000 others.
 
 
 @pytest.fixture(scope="module")
@@ -42,7 +42,7 @@ def test_a_seed_finds_no_violation(seed: int, runner: Runner) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(tries(4)))
+@pytest.mark.parametrize("seed", range(tries(2)))
 def test_a_group_of_nodes_finds_no_violation(seed: int, runner: Runner) -> None:
     result = runner.run(draw_group_plan(seed))
     replay = f"python -m sim.cluster replay {seed} --only nodes"
