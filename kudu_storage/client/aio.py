@@ -64,7 +64,7 @@ class Client(BaseClient):
     """An asyncio client, for the tasks of one event loop. Use `async with`, or await it and call close().
 
     On another loop it raises WrongLoop until it is closed and started again. Paused scans stay alive only while the
-    loop runs. It uses the loop's timers, so freezegun needs `real_asyncio=True`.
+    loop runs.
     """
 
     def __init__(self, masters: str | Iterable[str], *, admin_timeout: Duration = 30.0, rpc_timeout: Duration = 10.0,

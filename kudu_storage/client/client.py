@@ -84,7 +84,7 @@ class Client(BlockingClient):
     """A synchronous client for a Kudu cluster. It can be shared between threads, as can its tables and sessions.
 
     A forked child may use it, and its sessions start empty. So may `atexit` functions and signal handlers, but a
-    `__del__` method that runs in the middle of a call gets CalledWithin. It works under gevent and freezegun.
+    `__del__` method that runs in the middle of a call gets CalledWithin. It works under gevent.
 
     Args:
         addr_or_addrs: The `host:port` addresses of the masters.

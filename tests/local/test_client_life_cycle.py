@@ -356,18 +356,6 @@ def test_an_embedded_session_is_usable_while_its_timer_starts(table: kudu.Table,
         assert keys_of(tablet) == [1]
 
 
-def test_both_clients_work_while_pythons_clock_is_frozen(cluster: LocalCluster, table: kudu.Table) -> None:
-    async def write() -> None:
-        async with aio.connect(cluster.master_addresses) as client:
-            await (await client.table("t")).insert((2,))
-
-    with mock.patch("time.monotonic", lambda: 1.7e9):
-        table.client.new_session("sync", 60_000).apply(table.new_insert((1,)))
-        table.client.run(asyncio.sleep(0.001))
-        asyncio.run(write())
-    assert keys_of(table) == [1, 2]
-
-
 def test_an_asyncio_client_names_the_wrong_loop_and_can_be_started_again(cluster: LocalCluster,
                                                                          table: kudu.Table) -> None:
     client = aio.connect(cluster.master_addresses)

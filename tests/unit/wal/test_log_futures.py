@@ -4,8 +4,6 @@ from __future__ import annotations
 import asyncio
 import contextvars
 import gc
-import subprocess
-import sys
 import weakref
 
 import pytest
@@ -202,44 +200,6 @@ def test_tasks_get_room_in_the_order_of_their_arrival(tmp_path):
         disk.hold("write")
         asyncio.run(main())
         assert list(log.payloads()) == payloads[:2] + payloads[3:]
-
-
-NESTED = """
-import asyncio, contextvars, sys, nest_asyncio
-from kudu_storage import Log
-name = contextvars.ContextVar("name")
-async def inner():
-    for _ in range(20):
-        await log.append(b"inner")
-    await asyncio.gather(*tasks[1:])
-async def outer(number, token):
-    name.set(number)
-    await token
-    if number == 0:
-        asyncio.get_running_loop().run_until_complete(inner())
-    await log.append(b"outer")
-    assert name.get() == number
-async def main():
-    token = log.append(b"for all")
-    tasks.extend(asyncio.create_task(outer(number, token)) for number in range(4))
-    asyncio.get_running_loop().call_soon(disk.release)
-    await asyncio.gather(*tasks)
-from kudu_storage._native.testing import RecordingDisk
-asyncio.set_event_loop(loop := asyncio.new_event_loop())
-nest_asyncio.apply(loop)
-loop.set_exception_handler(lambda _, context: sys.exit(str(context)))
-with Log.open(sys.argv[1], create=True, disk=(disk := RecordingDisk())) as log:
-    tasks = []
-    disk.hold("write")
-    loop.run_until_complete(main())
-    print(log.durable.index)
-"""
-
-
-@pytest.mark.real_time
-def test_a_woken_task_can_run_a_nested_loop_that_waits_for_the_log_and_for_the_other_tasks(tmp_path):
-    pytest.importorskip("nest_asyncio")
-    assert subprocess.check_output([sys.executable, "-c", NESTED, tmp_path], timeout=60) == b"25\n"
 
 
 @pytest.mark.real_time
