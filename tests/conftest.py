@@ -15,7 +15,7 @@ import kudu_storage
 
 pytest_plugins = [f"support.plugins.{name}"
                   for name in ("bytecode", "crash_counts", "durations", "encrypted", "late", "timeouts", "tiers",
-                               "forked", "parallel")]
+                               "sample", "forked", "parallel")]
 
 os.environ["PYTHONPATH"] = str(Path(kudu_storage.__file__).parents[1])
 os.environ["PYTHONSAFEPATH"] = "1"

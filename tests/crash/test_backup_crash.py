@@ -54,7 +54,6 @@ def cancel(_):
     raise Cancelled
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("part", range(4))
 @pytest.mark.parametrize("run", ["first", "repeated", "repeated without exchange"])
 @pytest.mark.parametrize("kind", [OfLog, pytest.param(OfTablet, marks=pytest.mark.slow)])

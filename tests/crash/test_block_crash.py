@@ -119,7 +119,6 @@ def crash_everywhere(script: BlockScript, start: dict[str, bytes], counts: Count
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", ["log", "file"])
 @pytest.mark.parametrize("run", ["creating", "deleting", "rewriting"])
-@pytest.mark.sampled
 def test_blocks_are_intact_or_absent_after_a_crash_at_any_call(run: str, kind: str, tmp_path: Path,
                                                                counts: Counts) -> None:
     (root,) = data_roots(tmp_path, kind)

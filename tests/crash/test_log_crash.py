@@ -135,7 +135,6 @@ def crash_everywhere(script: LogScript, counts: Counts, states_per_call: int, st
         each_state(CrashedDirectory(script.path, calls[:made], start), fates(made, states_per_call), check)
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("codec", ["none", "lz4", "zlib"])
 @pytest.mark.parametrize("run", list(RUNS))
 def test_fsync_loses_nothing_acknowledged_at_any_call(run: str, codec: str, tmp_path: Path, counts: Counts) -> None:
@@ -191,7 +190,6 @@ def test_interval_loses_nothing_that_was_said_to_be_durable(run: str, codec: str
 
 @pytest.mark.slow
 @pytest.mark.parametrize("run", list(RUNS))
-@pytest.mark.sampled
 def test_os_durability_survives_process_death_and_invents_nothing_on_power_loss(run: str, tmp_path: Path,
                                                                                 counts: Counts) -> None:
     options: dict[str, Any] = {"segment_size": "16KiB", "compression": "lz4", "durability": "os"}
@@ -267,7 +265,6 @@ def test_opening_syncs_what_a_log_without_syncs_left(tmp_path: Path, counts: Cou
 
 
 @pytest.mark.parametrize("seed", range(6))
-@pytest.mark.sampled
 def test_a_crash_during_recovery_loses_nothing(seed: int, tmp_path: Path, counts: Counts) -> None:
     options: dict[str, Any] = {"segment_size": "16KiB", "compression": "none"}
     with scripted(tmp_path / "log", **options) as script:

@@ -43,7 +43,6 @@ def contents(store: Log | Tablet) -> list:
     return list(store.payloads()) if isinstance(store, Log) else sorted(store.scan().read_all_tuples())
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("is_closed", [False, True], ids=["killed", "closed"])
 @pytest.mark.parametrize("key", [None, KEY], ids=["plain", "encrypted"])
 @pytest.mark.parametrize("kind", ["log", "tablet", pytest.param("shared log", marks=pytest.mark.real_time)])
@@ -76,7 +75,6 @@ def test_a_stored_fault_is_harmless_or_reported(tmp_path: Path, kind: str, key: 
         shutil.rmtree(faulty)
 
 
-@pytest.mark.sampled
 @pytest.mark.also_encrypted
 @pytest.mark.parametrize("failing", range(1, 19))
 @pytest.mark.parametrize("durability", ["fsync", "os", "interval:1000s"])

@@ -217,7 +217,6 @@ def run_with_fault(path: Path, kind: str, attempt: int, number: int, partial: in
 
 @pytest.mark.parametrize("number", [errno.EIO, errno.ENOSPC], ids=lambda n: errno.errorcode[n])
 @pytest.mark.parametrize("kind", KINDS)
-@pytest.mark.sampled
 def test_any_call_may_fail_once(kind: str, number: int, tmp_path: Path, counts: Counts) -> None:
     # How many calls a run makes depends on which appends the log's thread groups, so no total is known in advance.
     for attempt in itertools.count(1):

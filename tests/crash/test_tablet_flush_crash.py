@@ -130,7 +130,6 @@ SCRIPTS = {
 
 @pytest.mark.slow
 @pytest.mark.parametrize("script", SCRIPTS)
-@pytest.mark.sampled
 def test_flushed_rows_survive_a_power_loss_during_flushes_and_compactions(script: str, tmp_path: Path,
                                                                           counts: Counts) -> None:
     data_dirs = 2 if script == "directories" else 0
@@ -243,7 +242,6 @@ def test_no_superblock_names_a_store_as_flushed_before_its_last_commit_is_durabl
 @pytest.mark.slow
 @pytest.mark.parametrize("step", ["flush", pytest.param("deltas", marks=pytest.mark.slow),
                                   pytest.param("minor", marks=pytest.mark.slow), "major", "merge"])
-@pytest.mark.sampled
 def test_a_step_without_space_leaves_the_tablet_as_it_was_and_the_next_one_works(step: str, tmp_path: Path,
                                                                                  counts: Counts) -> None:
     for call in ("write", "sync", "rename", "open", "sync_dir"):

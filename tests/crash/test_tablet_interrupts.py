@@ -130,7 +130,6 @@ def check(path: Path, case: Case, where: str) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", CASES)
-@pytest.mark.sampled
 def test_ctrl_c_at_any_line_leaves_the_tablet_intact(name: str, directory: Path) -> None:
     case = CASES[name]
     with Tablet.create(directory / "prepared", schema(), **OPTIONS) as tablet:

@@ -20,7 +20,6 @@ from kudu_storage.errors import DiskError, MissingKey
 from kudu_storage.fs.files import kinds
 from kudu_storage.fs.files.kinds import KINDS, Loss, Place
 
-pytestmark = pytest.mark.sampled
 STORES = pytest.mark.parametrize("options", [*itertools.product(SHAPES, CONFIGURATIONS, DURABILITIES)], ids="-".join)
 
 

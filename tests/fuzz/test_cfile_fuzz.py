@@ -68,7 +68,6 @@ def scan_with_tests(reader: CFileReader, count: int) -> None:
 
 
 @pytest.mark.parametrize("path", GOLDEN, ids=lambda p: p.stem)
-@pytest.mark.sampled
 def test_changed_blocks_with_fitting_checksums_are_read_or_refused(path: str) -> None:
     data = cfiles.GOLDEN.joinpath(path).read_bytes()
     source = random.Random(len(data))
@@ -110,7 +109,6 @@ def test_a_codeword_above_the_dictionary_is_an_error_in_a_scan_with_predicates(n
         rows.read(0, 200, [], [])
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("path", GOLDEN[::6], ids=lambda p: p.stem)
 def test_changed_footers_with_fitting_checksums_are_read_or_refused(path: str) -> None:
     data = cfiles.GOLDEN.joinpath(path).read_bytes()

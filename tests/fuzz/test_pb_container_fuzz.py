@@ -111,7 +111,6 @@ def mutated(data: bytes, seed: int) -> bytes:
 @pytest.mark.slow
 @KINDS
 @pytest.mark.parametrize("position", [0, 1])
-@pytest.mark.sampled
 def test_nonsense_behind_right_checksums_prints_or_gives_a_typed_error(kind: str, position: int,
                                                                        tmp_path: Path) -> None:
     bodies = split(real(kind))

@@ -94,7 +94,6 @@ def exercise(directory: Path, rng: random.Random) -> None:
     Tablet.open(directory, **OPTIONS).close()   # replays what was written last: its rows are found by key
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("encodings", [("bitshuffle",), ("rle",), ("plain",), ("prefix",), ("dict",), ("dict", "rle")],
                          ids="-".join)
 def test_mutated_blocks_with_valid_checksums_are_read_or_refused(tmp_path: Path, encodings: tuple[str, ...]) -> None:

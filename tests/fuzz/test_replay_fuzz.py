@@ -93,7 +93,6 @@ class Target:
 @pytest.mark.slow
 @pytest.mark.parametrize("bare", [False, True], ids=["replica", "segments alone"])
 @pytest.mark.parametrize(("case", "server"), CASES, ids=[c for c, _ in CASES])
-@pytest.mark.sampled
 def test_flipped_bits_in_segment_headers_give_no_wrong_row(case: str, server: str, bare: bool, tmp_path: Path) -> None:
     target = Target(case, server, tmp_path / "replica", bare)
     data = target.wal.read_bytes()
@@ -106,7 +105,6 @@ def test_flipped_bits_in_segment_headers_give_no_wrong_row(case: str, server: st
 
 
 @pytest.mark.parametrize(("case", "server"), CASES, ids=[c for c, _ in CASES])
-@pytest.mark.sampled
 def test_flipped_bits_and_cuts_in_entries_give_no_wrong_row(case: str, server: str, tmp_path: Path) -> None:
     target = Target(case, server, tmp_path / "replica", False)
     data = target.wal.read_bytes()

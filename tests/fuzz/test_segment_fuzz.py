@@ -45,7 +45,6 @@ def check_prefix(batches: list[bytes], scanner: SegmentScanner, truth: list[byte
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("codec", "kind"), CASES)
-@pytest.mark.sampled
 def test_every_flipped_bit_of_the_entries_gives_a_prefix_and_a_verdict(codec: str, kind: str) -> None:
     data, segment, truth, offsets = case(codec, kind)
     last = offsets[-2]
@@ -64,7 +63,6 @@ def test_every_flipped_bit_of_the_entries_gives_a_prefix_and_a_verdict(codec: st
         assert scan_fd(fd, segment, len(data))[0] == truth
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(("codec", "kind"), CASES)
 def test_every_cut_gives_a_prefix_and_a_verdict(codec: str, kind: str) -> None:
     data, segment, truth, offsets = case(codec, kind)
@@ -79,7 +77,6 @@ def test_every_cut_gives_a_prefix_and_a_verdict(codec: str, kind: str) -> None:
             assert scanner.outcome == ("end" if size in offsets else "torn_tail")
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(("codec", "kind"), CASES)
 def test_an_unexpected_truncation_ends_the_scan(codec: str, kind: str) -> None:
     data, segment, truth, offsets = case(codec, kind)
@@ -93,7 +90,6 @@ def test_an_unexpected_truncation_ends_the_scan(codec: str, kind: str) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("codec", "kind"), CASES)
-@pytest.mark.sampled
 def test_flips_cuts_and_zeros_agree_with_the_specification(codec: str, kind: str) -> None:
     data, segment, _, _ = case(codec, kind)
     rng = random.Random(f"{codec} {kind}")
@@ -151,7 +147,6 @@ def test_every_flipped_bit_of_header_and_footer_is_read_or_refused_with_a_type(t
 
 @pytest.mark.slow
 @pytest.mark.parametrize("codec", CODEC_DIRECTORIES)
-@pytest.mark.sampled
 def test_every_cut_file_opens_or_is_refused_with_a_type(tmp_path: Path, codec: str) -> None:
     data, _, truth, _ = case(codec, "closed")
     path = tmp_path / "wal-000000001"

@@ -192,7 +192,6 @@ def directory() -> Iterator[Path]:
 @pytest.mark.slow
 @pytest.mark.usefixtures("peak")
 @pytest.mark.parametrize(("kind", "killed"), KINDS)
-@pytest.mark.sampled
 def test_a_flipped_bit_is_named_or_harmless(kind: str, killed: bool, directory: Path) -> None:
     sound = make(kind, SEED, killed=killed)
     rng = random.Random(f"{SEED} {kind} {killed}")
@@ -275,7 +274,6 @@ TIMES = 120 if EACH_BYTE else tries(2)
 @pytest.mark.usefixtures("peak")
 @pytest.mark.parametrize(("kind", "killed"), KINDS)
 @pytest.mark.parametrize("damage", CORRUPTION, ids=lambda damage: damage.__name__)
-@pytest.mark.sampled
 def test_larger_corruption_is_reported_or_harmless(damage: Callable[[Files, Path, random.Random], set[str]], kind: str,
                                                    killed: bool, directory: Path) -> None:
     sound = make(kind, SEED, killed=killed)

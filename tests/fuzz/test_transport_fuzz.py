@@ -81,7 +81,6 @@ def test_messages_truncated_at_any_byte_are_parsed_or_refused(data: bytes) -> No
 
 
 @pytest.mark.parametrize("data", MESSAGES.values(), ids=MESSAGES.keys())
-@pytest.mark.sampled
 def test_messages_with_any_bit_flipped_are_parsed_or_refused(data: bytes) -> None:
     for at in range(len(data)):
         for bit in range(8):

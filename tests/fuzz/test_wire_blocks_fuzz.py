@@ -73,7 +73,6 @@ def read_or_refused(read: Callable[[], ColumnBlock]) -> bool:
     return False
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("seed", range(8))
 @pytest.mark.parametrize("pad", [False, True])
 def test_corrupt_rows_are_read_or_refused(seed: int, pad: bool) -> None:
@@ -91,7 +90,6 @@ def test_corrupt_rows_are_read_or_refused(seed: int, pad: bool) -> None:
     assert refused > 100
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("seed", range(8))
 def test_corrupt_columns_are_read_or_refused(seed: int) -> None:
     rng = random.Random(seed)

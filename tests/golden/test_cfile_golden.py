@@ -96,7 +96,6 @@ def test_a_bloom_file_of_real_kudu_is_read() -> None:
 
 
 # -- corruption --------------------------------------------------------------------------------------------------------
-@pytest.mark.sampled
 @pytest.mark.parametrize("name", FLIPPED)
 def test_no_flipped_bit_gives_a_wrong_value(name: str) -> None:
     data = golden(name)

@@ -53,7 +53,6 @@ def test_a_whole_log_gives_the_checksum_of_ksck_and_no_problem(replica: Replica)
     assert report.checksum == replica.facts["ksck_checksum"] or replica.facts["ksck_checksum"] is None
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(("name", "replicas"), [
     (key, list(group)) for key, group in itertools.groupby(
         WHOLE, lambda r: f"{r.case}-{r.facts['server']}-{r.facts['table']}")])
@@ -104,7 +103,6 @@ def test_pending_operations_are_named_and_applied_when_asked_or_of_a_sole_voter(
     assert (without.rows, included.rows) == (rows, rows_with_pending)
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("corruption", CORRUPTIONS["damages"], ids=lambda d: d["name"])
 def test_a_corrupt_replica_gives_what_the_server_gave_or_a_reason(corruption: dict, tmp_path) -> None:
     base = GOLDEN / CORRUPTIONS["base_case"] / CORRUPTIONS["base_replica"]

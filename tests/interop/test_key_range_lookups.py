@@ -55,7 +55,6 @@ def was_read_from_files(table):
     return metrics["cfile_cache_hit_bytes"] + metrics["cfile_cache_miss_bytes"] > 0
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(("hashed", "ranged"), [(None, None), (0, -1), (None, 0), (-1, 0)])
 @pytest.mark.parametrize("kind", KEYS)
 def test_ranges_are_those_of_a_sorted_dict_now_and_earlier(place, kind, hashed, ranged):

@@ -118,7 +118,6 @@ def frame(*ids):
     return pyarrow.table({"id": ids, "n": pyarrow.array(ids, pyarrow.int32())})
 
 
-@pytest.mark.sampled
 @on_every_table
 async def test_rows_are_written_and_read_in_one_line_each(table):
     assert await table.insert({"id": 1, "name": "one"}) is None
@@ -274,7 +273,6 @@ async def test_increments_and_batches_treat_a_fraction_in_a_key_as_other_writes_
     assert await table.rows() == [(3, "three", 1), (4, "four", 0)]
 
 
-@pytest.mark.sampled
 @on_every_table
 async def test_pages_continue_at_their_snapshot_without_the_key_in_the_projection(table):
     empty = table.target.scan().ordered()
@@ -296,7 +294,6 @@ class Item:
     id: int
 
 
-@pytest.mark.sampled
 @on_every_table
 async def test_lists_of_dicts_and_objects_are_written_in_one_call(table):
     assert await table.insert_many([]) == 0
@@ -325,7 +322,6 @@ class Counter:
     n: int = 1000
 
 
-@pytest.mark.sampled
 @on_every_table
 async def test_an_object_that_was_read_writes_back_only_its_changes(table):
     await table.insert_many([Counter(1, "aa"), Counter(2, "bb"), Counter(3, "cc")])
@@ -365,7 +361,6 @@ async def test_a_long_list_reports_each_rejected_row(table):
     assert (rejected.value.count, await table.count()) == (11_990, 10)
 
 
-@pytest.mark.sampled
 @on_every_table
 async def test_values_with_names_never_land_in_another_named_column(table):
     def named(**values):

@@ -93,7 +93,6 @@ def files_in(directory):
     ("ours", all_types), ("ours", ranges), ("ours", counted),
     pytest.param("real", all_types, marks=pytest.mark.interop),
     pytest.param("real", hashed_ranges, marks=pytest.mark.interop)], indirect=["cluster"])
-@pytest.mark.sampled
 def test_a_table_is_restored_from_our_backups_and_from_those_of_kudus_job(client, history, golden, tmp_path):
     states = [(backup_table(client.table(name), tmp_path), contents(client.table(name)))
               for name in history(client, history.__name__)]

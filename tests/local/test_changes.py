@@ -166,7 +166,6 @@ def test_ddl_between_two_checkpoints_is_reported_by_its_net_effect(table, mirror
 
 @pytest.mark.parametrize("ddl", DDL)
 @pytest.mark.parametrize("is_killed", [False, True])
-@pytest.mark.sampled
 def test_ddl_within_a_round_leaves_an_exact_copy(table, mirror, ddl, is_killed):
     upsert(table, range(1, 200, 10), 3)
     with table.changes(mirror.checkpoint, follow=False) as stream:

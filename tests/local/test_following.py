@@ -81,7 +81,6 @@ def assert_equal(source, target):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("history", [all_types, hashed_ranges, counted])
-@pytest.mark.sampled
 def test_a_copy_follows_its_source_however_often_it_is_killed(clients, history):
     """Each attempt gets one write further, and the source's name is the first one throughout."""
     source, target = clients

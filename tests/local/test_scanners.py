@@ -71,7 +71,6 @@ READERS = WHOLE | LOOPS | {"batches": batch_by_batch}
 
 
 # -- a second use ------------------------------------------------------------------------------------------------------
-@pytest.mark.sampled
 @pytest.mark.parametrize("first", WHOLE)
 @pytest.mark.parametrize("second", WHOLE | LOOPS)
 def test_a_scanner_that_was_read_as_a_whole_is_read_again(scanner: kudu.Scanner, first: str, second: str) -> None:

@@ -58,8 +58,8 @@ def failing_case(tests: str, names: Sequence[str], done_cases: list[str]) -> str
     with tempfile.TemporaryDirectory(prefix="mutated-") as directory:
         mutated([mutation for name in names for mutation in BUGS[name]], Path(directory), copies_all=True)
         path = os.pathsep.join(map(str, (directory, ROOT / "tests", BUILT)))
-        tier = "--all-cases" if tests.startswith(_OF_THE_FIRST_TIER) else "--full"
-        run = subprocess.run([sys.executable, "-P", *PYTEST, tier, "-n0", "-rpf", "--test-timeout=300", tests,
+        tier = [] if tests.startswith(_OF_THE_FIRST_TIER) else ["--full"]
+        run = subprocess.run([sys.executable, "-P", *PYTEST, *tier, "-n0", "-rpf", "--test-timeout=300", tests,
                               *(f"--deselect={case}" for case in done_cases)],
                              env={"KUDU_STORAGE_EFFORT": "1", **os.environ, "PYTHONPATH": path}, cwd=ROOT,
                              capture_output=True, text=True)

@@ -161,8 +161,8 @@ def by_scenario(mutation: Mutation, into: Path) -> str | None:
 
 def by_test(mutation: Mutation, into: Path) -> str | None:
     """The first test that fails, in the first tier or else in the full one."""
-    for tier in "--all-cases", "--full":
-        done = _run(into, *PYTEST, tier, *(str(ROOT / name) for name in mutation.tests.split()))
+    for tier in (), ("--full",):
+        done = _run(into, *PYTEST, *tier, *(str(ROOT / name) for name in mutation.tests.split()))
         if done.returncode not in (pytest.ExitCode.OK, pytest.ExitCode.NO_TESTS_COLLECTED):
             failed = re.search(r"^(?:FAILED|ERROR) .*?(tests/\S+)", done.stdout, re.MULTILINE)
             return failed[1] if failed else _last_line(done)

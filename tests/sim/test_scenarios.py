@@ -10,7 +10,6 @@ from sim.stage import Stage
 SCENARIOS = sorted((Path(__file__).parents[1] / "scenarios").glob("*.txt"))
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("path", SCENARIOS, ids=lambda p: p.stem)
 def test_each_scenario_matches_its_transcript(path: Path) -> None:
     Stage().play(path)

@@ -124,7 +124,7 @@ def _batches(session: pytest.Session) -> deque[list[pytest.Item]]:
         place = item.path.parent if item.get_closest_marker("shared_fork") else item.path
         batches[place, _is_simulated(item)].append(item)
 
-    def seconds_of(items: list[pytest.Item]) -> int:
+    def seconds_of(items: list[pytest.Item]) -> float:
         return sum(seconds[file] for file in {durations.file_of(item.nodeid) for item in items})
 
     return deque(sorted(batches.values(), key=seconds_of, reverse=True))
@@ -249,6 +249,7 @@ def _run(items: list[pytest.Item], sender: multiprocessing.connection.Connection
         capture.stop_global_capturing()
         capture.start_global_capturing()
         capture.suspend_global_capture()
+        gc.freeze()         # Otherwise each fork would walk through the reports of all earlier tests.
         gc.collect()        # This resets the counts that decide when the next collection comes.
         random.seed(config.option.kernel_seed)
         if items[0].get_closest_marker("simulated_servers"):

@@ -1,14 +1,14 @@
 """A plugin of pytest: the two tiers of tests. docs/contributing.md describes them and the markers.
 
-`pytest` runs the first tier, whose results do not depend on elapsed time. Its tests run on the simulated kernel
+`pytest tests` runs the first tier, whose results do not depend on elapsed time. Its tests run on the simulated kernel
 (forked.py). One that needs Linux itself has the marker `real_kernel`, and may use no timer (guards.py).
+`pytest` alone runs a sample of that tier (sample.py).
 `pytest --full` runs all tests on Linux (parallel.py), except those that have the marker `simulated`.
 """
 from __future__ import annotations
 
 import os
 import re
-from collections import Counter
 from collections.abc import Generator, Iterator
 from pathlib import Path
 
@@ -19,25 +19,22 @@ MARKERS = {
     "real_kernel": "first tier, but on Linux: forks, talks to a child or sends a signal, and uses no timer",
     "real_time": "full tier only: depends on real timers, servers or sockets",
     "slow": "full tier only: a search, or a test that needs more than about half a second of CPU time",
-    "sampled": "the first tier takes every fifth of its cases, unless it runs with --all-cases",
     "simulated": "first tier only: depends on timers that a stall of a real machine would fire",
     "simulated_servers": "also in the first tier, where each LocalCluster of its file runs on simulated hosts",
     "shared_fork": "first tier: the files of its directory run in one fork, because they share an expensive fixture",
     "as_root": "skipped for other users; it must be in the full tier, which .ci/run runs as the user who started it",
-    "not_as_root": "skipped for root; it must be in the first tier, which .ci/run runs as an ordinary user",
+    "not_as_root": "skipped for root; it must be in the first tier, whose sample .ci/run runs as an ordinary user",
 }
 # The markers that all tests in a directory have. Scripted tests start their own simulations, from one worker.
 DIRECTORY_MARKERS = {
     "differential": "real_time", "interop": "real_time", "local": "real_time", "soak": "real_time",
     "sim/cluster/scripted": "real_kernel simulated shared_fork",
 }
-_SAMPLE_STEP = 5        # A prime, so that a parameter with two, three or four values still varies.
 _LEFT_OUT_COUNT = pytest.StashKey[int]()
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--full", action="store_true", help="run the full tier: all tests, on the real kernel")
-    parser.addoption("--all-cases", action="store_true", help="run all cases of `sampled` tests in the first tier")
     parser.addoption("--no-skips", action="store_true", help="fail a skip whose reason is not in tests/skips.txt")
 
 
@@ -63,18 +60,6 @@ def _runs(item: pytest.Item, *, is_full: bool) -> bool:
     return not (is_full and "simulated" in names)
 
 
-def _sample(items: list[pytest.Item]) -> list[pytest.Item]:
-    """Leave out most cases of each `sampled` test."""
-    counts: Counter[str] = Counter()
-    kept = []
-    for item in items:
-        test = item.nodeid.partition("[")[0]
-        if not item.get_closest_marker("sampled") or counts[test] % _SAMPLE_STEP == 0:
-            kept.append(item)
-        counts[test] += 1
-    return kept
-
-
 def _skip_for_other_users(item: pytest.Item) -> None:
     """A test that needs one kind of user must be in the tier that the checks run as that user."""
     for marker, needs_root in ("as_root", True), ("not_as_root", False):
@@ -89,10 +74,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     for item in items:
         _skip_for_other_users(item)
     kept = [item for item in items if _runs(item, is_full=config.option.full)]
-    if not (config.option.full or config.option.all_cases):
-        kept = _sample(kept)
-    chosen = set(kept)
-    left_out = [item for item in items if item not in chosen]
+    left_out = [item for item in items if not _runs(item, is_full=config.option.full)]
     items[:] = kept
     config.hook.pytest_deselected(items=left_out)
     config.stash[_LEFT_OUT_COUNT] = len(left_out)
@@ -100,7 +82,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter, config: pytest.Config) -> None:
     if count := config.stash.get(_LEFT_OUT_COUNT, 0):
-        how = "without --full" if config.option.full else "with --full or --all-cases"
+        how = "without --full" if config.option.full else "with --full"
         terminalreporter.write_line(f"{count} deselected tests run only {how}")
 
 

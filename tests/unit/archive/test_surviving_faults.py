@@ -108,7 +108,6 @@ def copy_back(path):
     shutil.copytree(moved, path) if moved.is_dir() else shutil.copy(moved, path)
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("fault", [remove, unmount, empty, copy_back])
 @pytest.mark.parametrize("is_table", [False, True], ids=["log", "table"])
 def test_no_restore_silently_goes_without_what_is_left_of_the_original(tmp_path, monkeypatch, is_table, fault):

@@ -201,7 +201,6 @@ def test_files_that_are_not_parts_are_ignored_unless_they_may_have_replaced_them
         open_backup(chain[0])
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("text", ["20261123145924", "20261123145924123", "1795399200412000", "2026-11-23+02:00",
                                   "2026-11-23-14:59", "yesterday"])
 def test_a_time_that_could_be_misread_is_refused(tmp_path, chain, text):

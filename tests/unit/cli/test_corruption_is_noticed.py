@@ -80,7 +80,6 @@ def test_an_intact_replica_passes_all_commands(intact: Path, tmp_path: Path) -> 
     assert not [name for name in set().union(*READERS.values()) if objects(name, replica, intact)]
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("corruption", FILE_CORRUPTIONS)
 @pytest.mark.parametrize("pattern", READERS)
 def test_a_corrupt_file_is_noticed(pattern: str, corruption: str, intact: Path, tmp_path: Path) -> None:
@@ -125,14 +124,12 @@ def twins(tmp_path: Path, corruption: str, *, flush: bool = False) -> tuple[Path
     return with_rows(tmp_path / "first", ROWS, flush=flush), with_rows(second, CORRUPT_ROWS[corruption], flush=flush)
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("corruption", CORRUPT_ROWS)
 def test_replicas_with_other_rows_differ(corruption: str, tmp_path: Path) -> None:
     done = run("local_replica", "compare", *twins(tmp_path, corruption))
     assert done.returncode == 1 and done.lines[-1].startswith("different: ")
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("new_identity", [False, True])
 @pytest.mark.parametrize("corruption", CORRUPT_ROWS)
 def test_a_rebuild_refuses_rowsets_that_contradict_the_log(corruption: str, new_identity: bool, tmp_path: Path) -> None:
@@ -143,7 +140,6 @@ def test_a_rebuild_refuses_rowsets_that_contradict_the_log(corruption: str, new_
         kudu_storage.rebuild(first, tmp_path / "out", new_identity=new_identity)
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("module", [rebuild, new_tablet], ids=["same identity", "new identity"])
 @pytest.mark.parametrize("corruption", [*CORRUPT_ROWS, *FILE_CORRUPTIONS])
 def test_a_rebuild_removes_a_corrupt_output(corruption: str, module: Any, intact: Path, tmp_path: Path,

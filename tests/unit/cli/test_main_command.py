@@ -66,7 +66,6 @@ except SystemExit as end: assert end.code == 0""")
     assert heavy(loaded) == set()
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("name", COMMANDS)
 def test_every_command_in_the_table_is_there(name: str) -> None:
     command, text = COMMANDS[name]

@@ -61,7 +61,6 @@ def test_the_encoding_of_a_script_is_detected(encoding, mark):
     assert list(read_lines(io.BytesIO((mark + "".join(lines)).encode(encoding)))) == lines
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(("script", "error"), [
     ("\r\nselect 1,\r\n'ö'".encode("cp1252"), ":3: the statement is not UTF-8"),
     (b"select 1\0 where false", ":1: the statement is not UTF-8"),

@@ -98,7 +98,6 @@ def commit_outcomes(log: RandomLog) -> Counter[str]:
                    for op in results)
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("seed", range(20))
 def test_export_says_of_every_row_operation_what_became_of_it(seed: int, tmp_path: Path) -> None:
     log = random_log(seed)

@@ -113,7 +113,6 @@ FAULTS: dict[str, tuple[Callable[[Path, Path], Any], str, list[int], int]] = {
 }
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("fault", FAULTS)
 def test_every_command_gives_what_it_can_and_names_the_rest(fault: str, log: Path, originals: Path) -> None:
     apply, words, indexes, repaired_index = FAULTS[fault]

@@ -44,7 +44,6 @@ def dimensions_of(rng: random.Random, keys: int) -> tuple[HashDimension, ...]:
                  for group in groups[:rng.randrange(len(groups) + 1)])
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("seed", range(40))
 def test_each_row_goes_where_its_partition_key_says(seed: int) -> None:
     rng = random.Random(seed)

@@ -98,7 +98,6 @@ def test_copied_operations_set_the_same_columns(tablet: Tablet, way: str) -> Non
     assert tablet.get(3) == (3, "new", Decimal(3), False) and tablet.get(4) is None
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("way", WAYS)
 @pytest.mark.parametrize("kind", ERRORS)
 def test_copied_errors_keep_all_their_details(kind: type[KuduStorageError], way: str) -> None:

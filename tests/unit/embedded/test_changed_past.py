@@ -37,7 +37,6 @@ def set_age(path, seconds):
     write_superblock(file, message)
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("read_only", [False, True])
 @pytest.mark.parametrize(("own_age", "given_age"), [(3600, None), (None, -1), (None, None)])
 def test_collected_history_is_refused_whatever_the_age_is_later(tmp_path, read_only, own_age, given_age):
@@ -73,7 +72,6 @@ def test_a_mark_that_was_only_inferred_from_the_files_is_not_recorded(tmp_path):
         assert tablet.count(then) == 1
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("read_only", [False, True])
 @pytest.mark.parametrize("later_writes", [0, 1, 60])
 def test_a_stream_notices_that_its_tablet_was_replaced_by_an_older_copy(tmp_path, read_only, later_writes):

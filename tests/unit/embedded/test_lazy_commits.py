@@ -271,7 +271,6 @@ def test_a_backup_has_the_last_write(create, write, tmp_path):
     assert rows_in(tmp_path / "of the files") == rows_in(tmp_path / "of the tablet") == AFTER
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("has_backup", [True, False])
 @pytest.mark.parametrize("source", ["flush_archive()", "a segment that was closed first", "the surviving directory"])
 def test_a_restore_from_the_archive_has_the_rows_of_each_time(create, write, tmp_path, source, has_backup):

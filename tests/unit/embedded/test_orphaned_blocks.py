@@ -90,7 +90,6 @@ def test_a_tablet_that_crashes_in_each_flush_does_not_grow(root: Path, tmp_path:
     assert check_file_system(server_roots(root)).orphaned == [] and not caplog.records
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("when", ["before the flush", "in the middle of it"])
 @pytest.mark.parametrize("place", ["elsewhere", "in its place"])
 def test_outdated_metadata_causes_no_block_to_be_deleted(when: str, place: str, root: Path, tmp_path: Path,

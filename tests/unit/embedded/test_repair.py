@@ -227,7 +227,6 @@ for _name in "rename", "unlink", "link", "make_dir", "remove_dir":
     setattr(DyingDisk, _name, _counted(_name))
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(("shape", "kind", "place", "has_source"), [
     ("log", kinds.SEGMENT, 0, True), ("log", kinds.SEGMENT, 1, False), ("log", kinds.SEGMENT, -2, False),
     ("tablet", kinds.SEGMENT, 0, False), ("tablet", kinds.SEGMENT, -2, False), ("tablet", kinds.BLOCKS, 0, False),

@@ -342,7 +342,6 @@ def run_process(tmp_path: Path, script: str, *, early: bool = False) -> subproce
 @pytest.mark.parametrize(("script", "code", "said"), [
     ("", 0, ""), ("sys.exit(3)", 3, ""), ("raise KeyboardInterrupt", -2, "KeyboardInterrupt"),
     ("del tablet, run, running", 0, "")])
-@pytest.mark.sampled
 def test_the_interpreter_can_exit_during_a_flush(script: str, code: int, said: str, early: bool,
                                                  tmp_path: Path) -> None:
     done = run_process(tmp_path, script, early=early)

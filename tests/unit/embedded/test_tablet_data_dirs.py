@@ -525,7 +525,6 @@ def test_a_full_file_system_gets_another_directory(tmp_path: Path, monkeypatch: 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("call", ["make_dir", "rename", "sync_dir"])
-@pytest.mark.sampled
 def test_a_failed_addition_of_directories_is_retried(call: str, tmp_path: Path) -> None:
     for attempt in range(1, 8):
         place, model = Place(tmp_path / str(attempt), 2), Model()

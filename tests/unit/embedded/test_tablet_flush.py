@@ -214,7 +214,6 @@ class AlteringHistory(History):
 @pytest.mark.slow
 @pytest.mark.parametrize("history_type", [History, AlteringHistory])
 @pytest.mark.parametrize("seed", range(FIRST_SEED, FIRST_SEED + HISTORIES))
-@pytest.mark.sampled
 def test_a_random_history_of_flushes_and_compactions_agrees_with_the_model(
         seed: int, history_type: type[History], tmp_path: Path) -> None:
     history = history_type(tmp_path / "t", seed)

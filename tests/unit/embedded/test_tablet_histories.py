@@ -24,7 +24,6 @@ def lose_some_commits(tablet: Tablet, rng: random.Random) -> None:
 
 
 @pytest.mark.parametrize("seed", range(12))
-@pytest.mark.sampled
 def test_a_random_history_agrees_with_the_model_through_restarts(seed: int, tmp_path: Path) -> None:
     rng = random.Random(seed)
     model = Model()
@@ -95,7 +94,6 @@ while True:
 @pytest.mark.real_kernel
 @pytest.mark.parametrize("others", ["alone", "flushing"])
 @pytest.mark.parametrize("seed", range(3))
-@pytest.mark.sampled
 def test_a_killed_process_loses_no_acknowledged_write(seed: int, others: str, tmp_path: Path) -> None:
     support = str(Path(__file__).resolve().parents[2])
     Tablet.create(tmp_path / "t", model_schema()).close()

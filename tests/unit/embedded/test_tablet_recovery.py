@@ -27,7 +27,6 @@ def lose_commits(tablet: Tablet, rng: random.Random, share: float) -> list[bytes
 
 @pytest.mark.parametrize("share", [0.2, 0.6, 1.0])
 @pytest.mark.parametrize("seed", range(4))
-@pytest.mark.sampled
 def test_acknowledged_writes_survive_the_loss_of_any_commits(seed: int, share: float, tmp_path: Path) -> None:
     rng, model, lost = random.Random(seed), Model(), 0
     tablet = Tablet.create(tmp_path / "t", model_schema(), durability="os", maintenance="manual")

@@ -40,7 +40,6 @@ if __name__ == "__main__":
 """
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("method", ["fork", "forkserver", "spawn"])
 @pytest.mark.parametrize("importer", ["parent", "worker"])
 @pytest.mark.parametrize("shared", [False, True])
@@ -58,7 +57,6 @@ def test_a_workers_exit_hooks_can_write(tmp_path, method, importer, shared):
         assert [name for name, in tablet.scanner().ordered()] == sorted(written)
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(("start", "end", "count"), [
     ("ThreadPoolExecutor().submit(start).result()", "", 1), ("atexit.register(start)", "", 1),
     ("start()", "os._exit(0)", 0), ("start()", "os._exit = lambda status, wrapped=os._exit: wrapped(status)", 1)])

@@ -146,7 +146,6 @@ def deploy(place, first, running, second):
     return True
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("change", [{}, {"has_default": False}, {"field": "renamed", "alias": "value"}],
                          ids=["retyped", "required", "renamed"])
 @pytest.mark.parametrize("old", EACH)

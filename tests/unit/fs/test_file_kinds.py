@@ -32,7 +32,6 @@ def kinds_in(directory: Path, find=kind_of_file) -> set:
     return set(found.values())
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(("shape", "configuration"), [*itertools.product(["log", "tablet"], CONFIGURATIONS)])
 def test_a_store_and_its_copies_have_only_the_files_that_are_declared_for_them(tmp_path, shape, configuration):
     store = Store(tmp_path, shape, configuration)

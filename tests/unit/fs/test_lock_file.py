@@ -62,7 +62,6 @@ def orphan_of(kind: str, path: Path, how: str) -> Iterator[None]:
 @pytest.mark.slow
 @pytest.mark.real_kernel
 @pytest.mark.parametrize("how", ["fork", "exec", "fork of C"])
-@pytest.mark.sampled
 def test_a_log_opens_while_children_of_its_killed_owner_live(how: str, tmp_path: Path) -> None:
     with orphan_of("log", tmp_path / "log", how), Log.open(tmp_path / "log") as log:
         assert list(log.payloads()) == [b"kept"]

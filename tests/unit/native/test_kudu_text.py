@@ -39,7 +39,6 @@ def expected(kind: str, cells: list[bytes]) -> list[str]:
     return [row_text(schema, {0: cell}) for cell in cells]
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("kind", FIXED)
 @given(data=st.data())
 def test_any_bits_of_a_fixed_cell_print_as_the_slow_twin_has_them(kind: str, data: st.DataObject) -> None:

@@ -226,7 +226,6 @@ def test_a_directory_keeps_its_name_before_it_has_stored_the_members(nodes):
         Node.open(nodes.directory / "c", me="b", peers=nodes.peers("abc")).close()
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("moved", ["b", "abc"])
 def test_nodes_change_their_addresses(nodes, moved):
     nodes.found()
@@ -256,7 +255,6 @@ def test_a_copy_of_a_running_node_stays_out(nodes):
         assert nodes.healthy_status("a").members == peers
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("lost", ["master", "tserver", "kudu-storage.node"])
 def test_a_node_heals_the_loss_of_a_part_of_its_directory(nodes, lost):
     nodes.found()
@@ -277,7 +275,6 @@ def test_a_single_node_rebuilds_its_catalog_after_the_command_that_it_names(node
     assert nodes.keys_on("a") == [0, 1, 2]
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("is_running", [True, False])
 def test_a_lost_majority_is_recovered_and_the_lost_nodes_refill(nodes, is_running):
     nodes.found()

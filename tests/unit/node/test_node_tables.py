@@ -184,7 +184,6 @@ def test_a_local_lookup_needs_no_rpc_and_no_majority(nodes, monkeypatch):
         table.get(7, consistency="linearizable", timeout=0.5)
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("tablet_count", [1, 3])
 def test_local_lookups_see_the_writes_of_their_process_on_every_node(nodes, tablet_count):
     nodes.found()

@@ -65,7 +65,6 @@ def load(tablet, database, tmp_path, monkeypatch):
         yield run
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("statement", STATEMENTS)
 @pytest.mark.parametrize(("column", "text", "option", "rows"), GUESSES)
 def test_a_guess_fails_until_its_option_is_given(tablet, load, statement, column, text, option, rows):

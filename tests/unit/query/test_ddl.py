@@ -207,7 +207,6 @@ def test_impalas_other_statements_and_its_databases_are_refused_by_name(tmp_path
                           "SELECT count(*) FROM duckdb_tables()", writable=writable).fetchall() == [(0,)]
 
 
-@pytest.mark.sampled
 @pytest.mark.frames
 @pytest.mark.parametrize(("zone", "column", "is_refused"), [
     ("Asia/Shanghai", "TIMESTAMP DEFAULT '2026-02-01'", True),

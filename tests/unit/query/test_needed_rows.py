@@ -37,7 +37,6 @@ def small_tables_get_join_keys(monkeypatch):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", ["tablet", "empty", "directory", "guest"])
-@pytest.mark.sampled
 def test_random_queries_return_what_they_do_on_a_table_of_duckdb(kind, tmp_path, duckdb, monkeypatch):
     monkeypatch.setattr(ranked_scan, "_REPLAN_ROWS", 1)
     monkeypatch.setattr(planner, "_SHORT_LIST_MAX", 2)
@@ -102,7 +101,6 @@ def scanned(monkeypatch):
     return take
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(("query", "params", "row_count"), [
     ("select time, load from m where host = 7 order by time desc limit 10", None, 10),
     ("select load from m where host = ? and time < ? order by host, time desc limit ? offset 1", [7, 50, 3], 4),
@@ -165,7 +163,6 @@ def test_a_relation_is_planned_as_a_whole_in_each_run(tablet, scanned):
     assert (len(whole.fetchall()), scanned()) == (ROW_COUNT, ROW_COUNT)
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(("setup", "query"), [
     ("set default_order = 'desc'", "select load from m order by load limit 1"),
     ("set dialect_compatibility_mode = 'spark'", "select load from m order by load limit 1"),
@@ -234,7 +231,6 @@ def test_the_keys_of_frames_temporary_tables_and_small_tables_are_pushed_down(ta
         assert sql.execute("select load from m join names using (name)").fetchall() == [(35,)]
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(("rest", "estimate"), [
     ("join hosts using (host) where load between 1 and 5", 200),
     ("where now() - interval 1 day < seen and exists (from hosts where hosts.host = m.host)", 200),

@@ -41,7 +41,6 @@ def by_sql(tablet, column, expression, *params, zone="UTC"):
         writable=True))
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(("column", "values"), [
     ("i", {" 12 ": 12, "+12.0": 12, "12.5": REFUSED, "40000": REFUSED, "1e30": REFUSED, "1,234": REFUSED}),
     ("f", {"0.5": 0.5, "-inf": float("-inf"), "1e39": REFUSED, "x": REFUSED}),

@@ -117,7 +117,6 @@ def rows_of(tablet):
     return sorted(tablet.scanner().read_all_tuples())
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(("statement", "count", "rows"), WRITES)
 def test_a_statement_runs_once_and_at_once(tablet, statement, count, rows):
     result = tablet.sql(statement, writable=True)

@@ -104,7 +104,6 @@ def test_a_single_call_keeps_what_belongs_to_the_database_or_is_used_in_the_call
     assert tables.sql(f"{zone}, current_setting('threads'), m()").fetchall() == [("Asia/Kabul", 3, 7)]
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("ending", [
     "drop table daily", "set TimeZone = 'Europe/Oslo'", "reset TimeZone", "set threads = 2", "checkpoint", "analyze",
     "vacuum", "use memory", "create temp table other (id int); drop table other; drop table daily",

@@ -65,7 +65,6 @@ def new_pipe():
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
 @pytest.mark.parametrize(("setting", "source"), list(itertools.product(SETTINGS, INPUTS)))
 def test_files_pipes_collations_and_time_zones(ours, tmp_path, new_pipe, setting, source):
     (file := tmp_path / "rows.csv").write_text(CSV)

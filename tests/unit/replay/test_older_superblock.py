@@ -44,7 +44,6 @@ def texts(path: Path, **options) -> dict[int, str]:
     return {key: row["text"] for key, row in rows_in(path, None, **options).items()}
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("seed", range(tries(24)))
 def test_a_copy_with_its_later_segments_has_the_later_rows(tmp_path: Path, seed: int) -> None:
     life = Life.begin(tmp_path, seed * 2)
@@ -64,7 +63,6 @@ def test_a_copy_with_its_later_segments_has_the_later_rows(tmp_path: Path, seed:
         assert rows_in(copy, None) == life.rows
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("seed", range(tries(24)))
 def test_restored_data_files_beside_a_collected_log_give_the_right_rows_or_none(tmp_path: Path, seed: int) -> None:
     life = Life.begin(tmp_path, seed * 2)

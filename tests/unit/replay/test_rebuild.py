@@ -44,7 +44,6 @@ def same_at(times: list[int], before: Replay, after: Replay) -> None:
         assert after.tablet.count_and_checksum(at=at) == before.tablet.count_and_checksum(at=at)
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("case", LOGS)
 def test_a_replica_whose_blocks_are_lost_comes_back_from_its_log(case: str, tmp_path: Path) -> None:
     for files in replicas(case):

@@ -75,7 +75,6 @@ def _name(replica: dict[str, Any]) -> str:
 
 
 @pytest.mark.parametrize("replica", recorded(WHOLE), ids=_name)
-@pytest.mark.sampled
 def test_counts_are_those_of_the_real_log(replica: dict[str, Any]) -> None:
     replayed = replay(*read_log(_fixtures() / replica["wal_dir"]))
     assert dict(replayed.ops_by_type) == replica["ops_by_type"]
@@ -86,7 +85,6 @@ def test_counts_are_those_of_the_real_log(replica: dict[str, Any]) -> None:
 
 
 @pytest.mark.parametrize("replica", recorded(WHOLE), ids=_name)
-@pytest.mark.sampled
 def test_rows_of_every_whole_log_are_those_of_the_real_scan(replica: dict[str, Any]) -> None:
     # A table's rows are those of all its tablets; the replicas of one server together hold them.
     same_table = [r for r in WHOLE if (r["case"], r["server"]) == (replica["case"], replica["server"])
@@ -158,7 +156,6 @@ def test_an_insert_that_the_log_says_happened_twice_is_a_contradiction() -> None
 
 
 @pytest.mark.parametrize("seed", range(60))
-@pytest.mark.sampled
 def test_random_histories_give_the_rows_of_their_model(seed: int) -> None:
     log = random_log(seed)
     entries = [entry for segment in log.segments for entry in spec.read_entries(segment)[0]]

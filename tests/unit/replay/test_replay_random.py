@@ -35,7 +35,6 @@ def rows_of(result: Replay, at: int | None = None) -> dict[bytes, dict[int | Non
 
 @pytest.mark.slow
 @pytest.mark.parametrize("first_seed", SEEDS[::50])
-@pytest.mark.sampled
 def test_random_histories_replay_to_their_model(first_seed: int, tmp_path: Path) -> None:
     untrusted = 0
     for seed in range(first_seed, first_seed + 50):
@@ -62,7 +61,6 @@ def test_random_histories_replay_to_their_model(first_seed: int, tmp_path: Path)
     assert untrusted < 10
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("seed", range(300, 340))
 def test_a_log_that_lost_its_first_segments_shows_only_true_rows(seed: int, tmp_path: Path) -> None:
     log = random_log(seed)

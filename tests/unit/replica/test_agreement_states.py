@@ -111,7 +111,6 @@ def name_of(outcomes):
     return "-".join("".join({SUCCESS: "s", ERROR: "e", QUOTA: "q"}[one] for one in its) for its in outcomes.values())
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("outcomes", assignments([SUCCESS, ERROR, QUOTA], 1), ids=name_of)
 def test_members_never_agree_on_different_outcomes_and_a_majority_always_decides(outcomes):
     check_all_states(outcomes)

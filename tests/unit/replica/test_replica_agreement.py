@@ -297,7 +297,6 @@ async def test_a_quota_outvotes_a_follower_that_lacks_it_and_needs_no_voter_that
         await all_ready(group)
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("end", [crash, Members.stop])
 @pytest.mark.parametrize("is_elected", [False, True])
 @pytest.mark.parametrize("kind", [Odd, OddOnDisk])

@@ -88,7 +88,6 @@ async def test_a_client_gets_the_results_and_the_errors_of_a_local_call(tmp_path
         await client.apropose(b"x")
 
 
-@pytest.mark.sampled
 @simulated
 @pytest.mark.parametrize("seed", range(tries(8)))
 @in_loop

@@ -66,7 +66,6 @@ async def test_a_leader_that_succeeds_alone_takes_no_snapshot_of_that_state_and_
         assert not leader.status().snapshot_index
 
 
-@pytest.mark.sampled
 @both_transports
 @in_loop
 async def test_errors_that_all_members_raise_stay_results_also_with_one_member_down(tmp_path, wire, caplog):

@@ -221,7 +221,6 @@ async def unused(group, change):
         await group.restart(name)
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("rejoin", [closed_in_turn, killed_in_turn, down_meanwhile, behind_the_log, without_state,
                                     emptied_last, added, unused], ids=lambda function: function.__name__)
 @pytest.mark.parametrize("change", CHANGES)
@@ -330,7 +329,6 @@ def database(kind, path, *, is_empty=False):
     return machine
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("is_real_first", [True, False], ids=["lost later", "not mounted at first"])
 @pytest.mark.parametrize("payloads", [[], [b"x"]], ids=["unused", "used"])
 @pytest.mark.parametrize(("kind", "names", "key"), [(OnSqlite, "a", None), (OnSqlite, "abc", b"k" * 32),

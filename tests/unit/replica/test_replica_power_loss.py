@@ -38,7 +38,6 @@ async def after_a_power_loss(tmp_path, lagging="", **options):
     return Group(lost, **options), {name: max(lost.glob(f"{name}/wals/*/wal-*")) for name in "abc"}
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("key", [None, bytes(32)], ids=["plain", "encrypted"])
 @pytest.mark.parametrize("fault", ["hole", "header", "tablet id"])
 @in_loop

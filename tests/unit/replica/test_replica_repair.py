@@ -76,7 +76,6 @@ async def is_refilled(group):
     await group.level()
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("is_on_disk", [False, True], ids=["in memory", "on disk"])
 @pytest.mark.parametrize("fault", FAULTS)
 @in_loop
@@ -225,7 +224,6 @@ async def test_no_file_of_a_running_member_or_of_the_only_voter_is_moved(tmp_pat
     assert not (tmp_path / "a/set-aside").exists()
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("names", ["b", "abc"], ids=["founded alone", "left alone"])
 @pytest.mark.parametrize(("fault", "has_snapshot"), [
     (fault, has_snapshot) for fault in FAULTS for has_snapshot in (False, True)
@@ -262,7 +260,6 @@ async def test_the_oldest_and_the_newest_files_stay_aside(tmp_path):
         await until(lambda: list(map(os.path.basename, b.status().set_aside)) == ["1", "4"])
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("fault", ["a corrupt entry", "no first segment", "a corrupt snapshot", "corrupt metadata"])
 @pytest.mark.parametrize("count", [9, 16], ids=["in the newest operations", "in older ones"])
 @in_loop

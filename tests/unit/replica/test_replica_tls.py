@@ -100,7 +100,6 @@ async def test_a_client_can_call_only_the_clients_service(tmp_path):
         await channel.close()
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(("options", "text"), [
     (None, "has no certificate"), ({"issuer": OTHER_CA, "members": "*"}, "certificate is not trusted"),
     ({"members": "*"}, "only members may send")])

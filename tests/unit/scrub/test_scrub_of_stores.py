@@ -71,7 +71,6 @@ def test_a_bad_segment_is_reported(tmp_path, kind, fault, number):
         assert str(path) in problem and "wal repair" not in problem
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("kind", KINDS)
 @pytest.mark.parametrize(("fault", "pattern"), [
     (flip_block, "data/*.data"), (os.unlink, "data/*.data"), (make_unreadable, "data/*.data"),

@@ -83,7 +83,6 @@ def call_count(work):
     return next(counter)
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(("tables", "columns"), [
     ("team{}.*", "*"), ("*.events{}", "*"), ("*m{}.e*", "*"), ("team*{}*.events*", "id"), ("*", "c{}_*"), ("*", "id")])
 def test_a_decision_takes_no_more_work_under_a_larger_policy(tables, columns):

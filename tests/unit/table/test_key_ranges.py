@@ -71,7 +71,6 @@ def life_of(tablet, model, step_count):
 
 @EACH_KEY
 @pytest.mark.parametrize("reader", ["owner", pytest.param("guest", marks=pytest.mark.slow), "view"])
-@pytest.mark.sampled
 def test_ranges_are_those_of_a_sorted_dict_now_and_earlier(tmp_path, kind, reader):
     model, history = RangeModel(kind, len(reader)), []
     with contextlib.ExitStack() as stack:
@@ -90,7 +89,6 @@ def test_ranges_are_those_of_a_sorted_dict_now_and_earlier(tmp_path, kind, reade
 
 @EACH_KEY
 @pytest.mark.parametrize("is_guest", [False, True])
-@pytest.mark.sampled
 def test_a_transactions_ranges_have_its_own_writes(tmp_path, kind, is_guest):
     model = RangeModel(kind)
     with Tablet.open(tmp_path, create=model.schema, shared=True, **OPTIONS) as owner, \
@@ -129,7 +127,6 @@ def test_an_asyncio_tablet_and_its_transactions_have_the_same_ranges(tmp_path, s
 
 
 @EACH_KEY
-@pytest.mark.sampled
 def test_a_short_scan_has_the_rows_the_schema_and_the_position_of_a_planned_one(tmp_path, kind, monkeypatch, plans):
     def read():
         scanner = tablet.scan(where, columns, limit)
@@ -158,7 +155,6 @@ def test_a_short_scan_has_the_rows_the_schema_and_the_position_of_a_planned_one(
 
 
 @EACH_KEY
-@pytest.mark.sampled
 def test_whole_keys_and_implied_predicates_select_what_the_bounds_do(tmp_path, kind):
     """A cluster's table sends the first, and prunes tablets by the second."""
     model = RangeModel(kind)

@@ -30,7 +30,6 @@ def create(path, key, **options):
 
 
 @pytest.mark.parametrize(("kind", "cache"), [*zip(KEYS, ["64MiB", "0", "24KiB", "0"], strict=True)])
-@pytest.mark.sampled
 def test_rows_are_found_in_overlapping_rowsets(kind, cache, tmp_path):
     rng, key, model = random.Random(kind), KEYS[kind], {}
     with create(tmp_path / "t", key, block_cache_size=cache) as tablet:

@@ -71,7 +71,6 @@ def column(builder: Any, name: str, kind: str, **options: Any) -> None:
 
 @pytest.mark.parametrize("kind", KINDS)
 @pytest.mark.parametrize("cache", CACHES)
-@pytest.mark.sampled
 def test_get_reads_values_of_each_type_and_encoding(tmp_path: Path, kind: str, cache: str) -> None:
     rng = random.Random(kind)
     builder = kudu.schema_builder()
@@ -89,7 +88,6 @@ def test_get_reads_values_of_each_type_and_encoding(tmp_path: Path, kind: str, c
 
 @pytest.mark.parametrize("kind", KEY_TYPES)
 @pytest.mark.parametrize("cache", CACHES)
-@pytest.mark.sampled
 def test_get_finds_keys_of_each_type_and_encoding(tmp_path: Path, kind: str, cache: str) -> None:
     rng = random.Random(kind)
     for number, encoding in enumerate(ENCODINGS[KINDS[kind]]):

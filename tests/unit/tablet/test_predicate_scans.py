@@ -231,7 +231,6 @@ def test_a_scan_with_predicates_is_a_filtered_scan(tmp_path: Path, schema: Schem
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(6))
 @pytest.mark.usefixtures("small_zones")
-@pytest.mark.sampled
 def test_a_diff_scan_with_predicates_is_a_filtered_diff_scan(tmp_path: Path, seed: int) -> None:
     schema = SINGLE if seed % 2 else COMPOSITE
     tablet = filled(tmp_path / "t", schema, 100 + seed)
@@ -257,7 +256,6 @@ def test_a_diff_scan_with_predicates_is_a_filtered_diff_scan(tmp_path: Path, see
     tablet.close()
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("schema", [SINGLE, COMPOSITE], ids=["single", "composite"])
 @pytest.mark.parametrize("seed", range(5))
 def test_a_key_range_is_equivalent_to_the_predicates_that_it_absorbs(schema: Schema, seed: int) -> None:
@@ -480,7 +478,6 @@ SERVERS = [*stopped.golden_servers(), *stopped.shared_servers()]
 
 
 @pytest.mark.parametrize("server", SERVERS, ids=lambda s: s.name)
-@pytest.mark.sampled
 def test_predicates_on_a_real_servers_files_leave_what_a_filter_leaves(server: stopped.StoppedServer,
                                                                        tmp_path: Path) -> None:
     root = server.unpack(tmp_path)

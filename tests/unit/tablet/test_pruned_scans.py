@@ -113,7 +113,6 @@ def rowsets_of(tablet: MiniTablet) -> list[DiskRowSet]:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", some(range(60), 12))
-@pytest.mark.sampled
 def test_a_scan_returns_the_same_rows_with_and_without_skipping(tmp_path: Path, monkeypatch: pytest.MonkeyPatch,
                                                                 seed: int) -> None:
     rng, tablet, skipped, matched = random.Random(seed), MiniTablet(tmp_path, SCHEMA), skipped_rows(), 0
@@ -269,7 +268,6 @@ def flush_without_maps(tablet: MiniTablet) -> None:
 
 @pytest.mark.parametrize("shape", KEY_SHAPES)
 @pytest.mark.parametrize("seed", some(range(10), 2))
-@pytest.mark.sampled
 def test_a_skip_scan_returns_the_rows_of_a_scan_without_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, shape: str,
                                                            seed: int) -> None:
     monkeypatch.setattr(skip_scan, "ROWS_PER_VALUE", 0)

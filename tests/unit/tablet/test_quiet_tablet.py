@@ -71,7 +71,6 @@ def stored_bytes(tablet: Tablet) -> int:
     return sum(map(maintenance.sizes.block_bytes, maintenance._blocks.live_blocks()))
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("is_manual", [False, True])
 @pytest.mark.parametrize("is_reopened", [False, True])
 @pytest.mark.parametrize("deleted_count", [ROW_COUNT, ROW_COUNT - 10])

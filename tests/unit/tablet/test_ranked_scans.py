@@ -92,7 +92,6 @@ def test_zones_that_cannot_be_among_the_first_are_not_read(tmp_path: Path, kind:
 
 
 @pytest.mark.parametrize("kind", ["int8", "int64", "float", "double", "string"])
-@pytest.mark.sampled
 def test_an_extreme_is_found_once_whatever_happened_to_the_row_that_a_zone_map_names(tmp_path: Path, kind: str) -> None:
     values: list[Any] = [None, *{"string": ["", "a", "a" * 70, "m", "z" * 64, "z" * 64 + "a", "z" * 70],
                                  "double": [-math.inf, -2.5, -0.0, 0.0, 1.5, math.inf]}.get(kind, range(-5, 5))]

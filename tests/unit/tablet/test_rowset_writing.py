@@ -301,7 +301,6 @@ def test_every_key_is_found_in_the_bloom_filter_and_the_key_index(schema: Schema
     tablet.close()
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("seed", range(10))
 def test_operations_in_flight_at_the_snapshot_are_handed_over(seed: int, tablet: MiniTablet) -> None:
     """The stores hold operations that the snapshot lacks."""

@@ -59,7 +59,6 @@ def gate_with(free_bytes):
     return gate
 
 
-@pytest.mark.sampled
 @pytest.mark.skipif(not IS_REPORTED, reason="counting what is allocated takes mallinfo2(), of glibc 2.33")
 @pytest.mark.parametrize("size_bytes", [1000, MIB], ids=["on request", "read ahead"])
 @pytest.mark.parametrize("fields", [{}, {"read_mode": AT_SNAPSHOT, "order_mode": ORDERED}], ids=["any order", "merged"])

@@ -160,7 +160,6 @@ def lookup(tablet: Tablet) -> bytes:
     return request.SerializeToString()
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("kinds", KEYS, ids="-".join)
 @in_loop
 async def test_keys_and_ranges_select_what_the_general_path_selects(tmp_path: Path, kinds: tuple[str, ...]) -> None:

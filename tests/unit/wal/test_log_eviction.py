@@ -146,7 +146,6 @@ def test_a_log_cache_refuses_an_unknown_policy_and_a_reversed_range():
 
 
 @pytest.mark.parametrize("seed", range(10))
-@pytest.mark.sampled
 def test_a_log_cache_with_holes_returns_what_was_put_and_keeps_what_is_pinned(seed):
     rng, cache, contents = random.Random(seed), LogCache(30_000, eviction="readers"), [b""]
     positions = [1] * rng.choice([2, 4, 20])

@@ -81,7 +81,6 @@ FAULTS = {
 
 
 # -- backups and archives ----------------------------------------------------------------------------------------------
-@pytest.mark.sampled
 @pytest.mark.parametrize("key", [None, KEY], ids=["plain", "encrypted"])
 @pytest.mark.parametrize("place", [0, 1, -1])
 @pytest.mark.parametrize("fault", FAULTS)
@@ -204,7 +203,6 @@ def member(path, *terms, committed=0, batch=1, **options):
     return path
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("place", [0, 1, -1])
 @pytest.mark.parametrize("fault", FAULTS)
 def test_a_member_with_other_segments_codec_and_key_fills_any_segment(tmp_path, fault, place):

@@ -232,7 +232,6 @@ asyncio.run(main())
 
 @pytest.mark.slow
 @pytest.mark.parametrize("how", FAILS)
-@pytest.mark.sampled
 def test_a_failing_program_exits_although_it_follows_a_log(how: str, tmp_path: Path) -> None:
     done = subprocess.run([sys.executable, "-c", PROGRAM.replace("{start}", FAILS[how]), str(tmp_path)], text=True,
                           capture_output=True, timeout=DEADLINE_S)

@@ -27,7 +27,6 @@ def held_bytes() -> int:
     return allocated_bytes()
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("shared", [False, pytest.param(True, marks=pytest.mark.real_kernel)])
 @pytest.mark.parametrize(("compression", "payload"), [
     ("snappy", random.Random(1).randbytes(8000)), ("zlib", random.Random(1).randbytes(8000)),
@@ -89,7 +88,6 @@ WAYS: dict[str, Callable[[Log], list[Any]]] = {
     "tail": from_tail, "async tail": from_async_tail, "consumer": from_consumer, "view": from_view}
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("cache_size", [0, "16MiB"])
 @pytest.mark.parametrize("way", WAYS)
 def test_kept_entries_do_not_hold_their_neighbours(tmp_path: Path, way: str, cache_size: int | str) -> None:

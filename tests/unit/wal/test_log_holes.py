@@ -73,7 +73,6 @@ READERS: dict[str, Callable[[Log, int], Iterator[Any]]] = {
     "tail": lambda log, index: log.tail(index, timeout=0)}
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("index_files", [False, True], ids=["no index", "index"])
 @pytest.mark.parametrize("reader", list(READERS))
 @pytest.mark.parametrize("codec", [spec.Codec.NONE, spec.Codec.LZ4], ids=["none", "lz4"])

@@ -59,7 +59,6 @@ print(mapped_bytes())
 """, tmp_path) == 0
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("sizes", [
     pytest.param("64 << 10", id="one size"), pytest.param("int(2 ** dice.uniform(6, 20))", id="mixed sizes"),
     pytest.param("(40_000, 900_000, 3000, 150_000)[log.stats()['sequence'] // 3 % 4]", id="sizes in turn"),

@@ -83,7 +83,6 @@ CALLS: dict[str, Callable[[Log], Any]] = {
 
 
 @pytest.mark.parametrize("call", CALLS)
-@pytest.mark.sampled
 def test_a_log_is_intact_after_ctrl_c_at_any_line(call: str, tmp_path: Path) -> None:
     line, step = 1, 1
     while True:

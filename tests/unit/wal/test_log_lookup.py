@@ -44,7 +44,6 @@ def cache_size(request: pytest.FixtureRequest) -> int:
     return 0 if request.param == "nothing cached" else 16 << 20
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("compression", CODECS)
 @pytest.mark.parametrize("batch", [1, 7, 200])
 def test_get_finds_every_operation_of_closed_and_open_segments(batch: int, compression: str, cache_size: int,

@@ -87,7 +87,6 @@ def test_an_append_to_a_long_queue_writes_it_out_without_the_pool(tmp_path: Path
 
 
 @pytest.mark.parametrize("seed", range(20))
-@pytest.mark.sampled
 def test_the_log_cache_behaves_like_a_dictionary(seed: int) -> None:
     source = random.Random(seed)
     cache, model, following = LogCache(1 << 30), {}, 1

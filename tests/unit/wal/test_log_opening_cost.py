@@ -39,7 +39,6 @@ def segment(directory: Path, sequence: int) -> Path:
     return directory / f"wal-{sequence:09d}"
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("kind", ["plain", "shared", "auto_gc", pytest.param("archive", marks=pytest.mark.slow)])
 def test_the_files_that_a_short_run_opens_do_not_grow(kind, opened, tmp_path):
     def cost(count: int) -> int:
@@ -105,7 +104,6 @@ def test_an_old_segment_of_another_history_is_not_read(tmp_path):
         log.get(5)
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("index", ["current", "lost", "stale"])
 @pytest.mark.parametrize("shared", [False, True])
 def test_no_reader_gets_an_operation_that_a_skipped_segment_has_replaced(index, shared, tmp_path):

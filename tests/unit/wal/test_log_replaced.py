@@ -74,7 +74,6 @@ def test_the_golden_logs_hold_replaced_operations() -> None:
 
 @pytest.mark.parametrize("index_files", ["none", "rebuilt", "of what was replaced", "garbage"])
 @pytest.mark.parametrize("seed", range(tries(25)))
-@pytest.mark.sampled
 def test_random_histories_read_as_in_the_reference_reader(seed: int, index_files: str, tmp_path: Path) -> None:
     history = random_log(seed)
     for number, data in enumerate(history.segments, 1):
@@ -93,7 +92,6 @@ def test_random_histories_read_as_in_the_reference_reader(seed: int, index_files
 
 
 @pytest.mark.parametrize("seed", range(25))
-@pytest.mark.sampled
 def test_truncated_histories_read_as_if_they_had_ended_there(seed: int, tmp_path: Path) -> None:
     history = random_log(seed)
     for number, data in enumerate(history.segments, 1):

@@ -59,7 +59,6 @@ def commit(log):
         mail.commit(next(mail))
 
 
-@pytest.mark.sampled
 @both_kinds
 @pytest.mark.parametrize("key", [None, bytes(32)], ids=["plain", "encrypted"])
 @pytest.mark.parametrize("call", [lambda log: log.gc(), lambda log: log.truncate_after(3), commit],

@@ -123,7 +123,6 @@ def test_an_unknown_future_feature_is_refused() -> None:
         spec.read_entries(spec.build_segment(header(incompatible_features=[1]), batches()))
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("seed", range(10))
 def test_random_logs_read_as_they_were_made(seed: int) -> None:
     log = random_log(seed)

@@ -50,7 +50,6 @@ def fill_two_disks(cluster):
     skip_days(0.01)
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(("fault", "reason"), [(lose_a_server, "not enough live"), (fill_two_disks, "disk space")])
 def test_a_range_waits_for_servers_and_its_table_stays_available(cluster, client, fault, reason):
     write_keys(create_ranged(client, "t", [(0, 10)]), [1])

@@ -29,7 +29,6 @@ def test_a_token_without_tablet_metadata_reads_a_new_range(cluster, client):
     assert client.deserialize_token_into_scanner(token.SerializeToString()).read_all_tuples() == [(11,)]
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize(("page_size", "own_buckets"), [(2, 3), (100, 2), (100, 4)])
 def test_a_range_may_be_dropped_while_the_tablets_are_listed(cluster, client, monkeypatch, page_size, own_buckets):
     async def pages_with_a_drop(*arguments):

@@ -65,7 +65,6 @@ def test_copies_of_a_soft_deleted_table_compact(cluster, client):
     assert client.table("copy").info.extra_configs == client.table("standby").info.extra_configs == {}
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("setting", [("kudu_storage.version_column", "day"), ("kudu_storage.ranges.paused", "false")])
 def test_a_run_ends_before_it_changes_a_target_that_has_taken_over(cluster, client, setting):
     table = create_timed(client, unit="year", ahead=1)
@@ -111,7 +110,6 @@ def test_a_standby_keeps_ranges_at_least_as_long_as_its_source(client):
             assert client.table("standby").info.extra_configs == configs(**expected, ahead=1, paused="true")
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("hold", [{"paused": "true"}, {"unit": ""}])
 def test_a_standby_drops_no_ranges_while_its_source_holds_them(client, hold):
     def keep_after_a_round():

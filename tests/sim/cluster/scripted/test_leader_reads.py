@@ -140,7 +140,6 @@ def test_each_kind_of_reader_leaves_a_leader_that_has_stepped_down(cluster, clie
         assert read() == each(1)
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("is_idle", [False, True])
 def test_readers_leave_a_leader_that_is_cut_off_long_before_it_steps_down(cluster, client, is_idle):
     table = create_prices(client)
@@ -208,7 +207,6 @@ def test_lookups_at_a_steady_leader_ask_no_master(cluster, client, monkeypatch):
         assert table.get(1) == table.get(1, linearizable=True) == (1, 0)
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("kind", READERS)
 def test_no_reader_gets_the_rows_of_a_leader_that_has_just_been_replaced(cluster, client, kind):
     table = create_prices(client)
@@ -275,7 +273,6 @@ def test_without_a_majority_only_the_commands_that_read_rows_fail(cluster, clien
     assert "unsafe_change_config" in run_ours("cluster", "doctor", cluster.master_addresses).stdout
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("kind", LOCAL_READS)
 def test_a_local_read_has_the_clients_own_writes_also_at_a_follower(cluster, client, kind):
     table = create_prices(client)

@@ -31,7 +31,6 @@ from kudu_storage.fs.files.kinds import KINDS, Place
 from sim.cluster.local_cluster import Machines
 from sim.cluster.world import note
 
-pytestmark = pytest.mark.sampled
 PEERS = {name: f"{name}:7000" for name in "abc"}
 MACHINES = {"in memory": InMemory, "on disk": OnSqlite}
 OPTIONS = {"no repair": {"repair": False}, "repair": {}, "encrypted": {"key": "k" * 32, "repair": False}}

@@ -257,7 +257,6 @@ def corrupt_a_superblock(cluster, server):
     return path, intact
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("is_repaired", [True, False])
 def test_a_tablet_without_a_readable_superblock_is_not_left_out_silently(cluster, client, is_repaired):
     write_keys(create_ranged(client, "t", THIRDS, replicas=1), range(30))

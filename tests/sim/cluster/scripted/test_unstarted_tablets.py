@@ -77,7 +77,6 @@ def test_a_tablet_that_only_a_restored_catalog_takes_for_unstarted_counts(cluste
     assert objection(cluster, first, flags=[TIMEOUT]) is None
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("is_one_silent", [True, False])
 def test_a_tablet_that_starts_after_the_servers_were_asked_counts(cluster, client, monkeypatch, is_one_silent):
     async def after_the_survey(*arguments):

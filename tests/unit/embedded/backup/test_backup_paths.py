@@ -89,7 +89,6 @@ def test_an_exception_from_the_progress_function_cancels_the_backup(log):
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
 @pytest.mark.parametrize("kind", ["write", "open", "sync", "sync_dir", "make_dir", "exchange", "unlink", "remove_dir"])
 def test_a_failing_call_leaves_a_complete_backup_and_no_descriptor(kind, tmp_path):
     with people(tmp_path / "data") as tablet:

@@ -212,7 +212,6 @@ def entries_of(log):
     return [int(payload) for payload in log.payloads()]
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("key", [None, bytes(32)])
 @pytest.mark.parametrize("error", [errno.EIO, errno.ENOSPC])
 @pytest.mark.parametrize("call", [name for name in CALLS if name != "unlink"])
@@ -241,7 +240,6 @@ def test_the_others_go_on_whichever_step_of_an_append_fails(opened, call, error,
     assert attempt > 1
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("call", [name for name in CALLS if name != "allocate"])
 def test_the_others_go_on_wherever_a_truncation_ends(opened, call):
     for attempt in itertools.count(1):

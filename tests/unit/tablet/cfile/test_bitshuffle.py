@@ -33,14 +33,12 @@ def elements(width: int, count: int, seed: int = 1) -> bytes:
 
 @pytest.mark.parametrize("width", WIDTHS)
 @pytest.mark.parametrize("count", [0, 1, 7, 8, 9, 255, 256, 263, 1000, 2056])
-@pytest.mark.sampled
 def test_the_slow_twin_reads_what_is_written(engine: str, width: int, count: int) -> None:
     data = elements(width, count)
     block = encode_bitshuffle(data, width, 77)
     assert cfiles.shuffled(block) == ([data[i:i + width] for i in range(0, len(data), width)], 77)
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("width", WIDTHS)
 @pytest.mark.parametrize("count", [0, 1, 8, 100, 8192, 20_003])
 def test_bitshuffle_round_trips(engine: str, width: int, count: int) -> None:

@@ -20,7 +20,6 @@ def with_runs(values: st.SearchStrategy[int]) -> st.SearchStrategy[list[int]]:
     return st.lists(run, max_size=30).map(lambda runs: [value for value, count in runs for _ in range(count)])
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("width", [1, 8, 16, 32, 64])
 @given(data=st.data())
 def test_runs_round_trip_and_the_twin_reads_them(width: int, data: st.DataObject) -> None:

@@ -44,7 +44,6 @@ def drawn_block(data: st.DataObject, kind: str, nullable: bool) -> ColumnBlock:
 @pytest.mark.parametrize("kind", types.BY_NAME)
 @settings(deadline=None, max_examples=tries(40))
 @given(data=st.data())
-@pytest.mark.sampled
 def test_any_column_comes_back_and_the_twin_reads_it(kind: str, data: st.DataObject) -> None:
     nullable = data.draw(st.booleans())
     block = drawn_block(data, kind, nullable)
@@ -62,7 +61,6 @@ def test_any_column_comes_back_and_the_twin_reads_it(kind: str, data: st.DataObj
         assert cfiles.cells_of(cursor.read_block(first, end - first)) == expected[first:end]
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("nullable", [False, True])
 @pytest.mark.parametrize(("kind", "encoding"), [("INT32", 6), ("INT64", 4), ("BOOL", 4), ("STRING", 5), ("STRING", 2)])
 def test_selected_rows_match_those_of_a_full_read(kind: str, encoding: int, nullable: bool) -> None:

@@ -26,7 +26,6 @@ ALIKE = st.builds(lambda byte, size, end: byte * size + end, st.sampled_from([b"
 @pytest.mark.parametrize("kind", types.BY_NAME)
 @settings(max_examples=tries(60))
 @given(data=st.data())
-@pytest.mark.sampled
 def test_a_map_has_the_bounds_of_each_zone_and_changes_nothing_else(kind: str, data: st.DataObject) -> None:
     values = data.draw(st.lists(st.none() | (ALIKE if kind == "BINARY" else cells(kind)), min_size=1, max_size=24))
     zone_rows, column_type = data.draw(st.sampled_from([1, 3, 8, 24])), types.BY_NAME[kind]
