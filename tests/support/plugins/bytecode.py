@@ -6,6 +6,7 @@ from __future__ import annotations
 
 import compileall
 import contextlib
+import gc
 import importlib.util
 import multiprocessing
 import os
@@ -34,6 +35,7 @@ def pytest_sessionstart(session: pytest.Session) -> None:
 
 def _compile(paths: list[Path], config: pytest.Config) -> None:
     """Cache the bytecode of these files. One with an error or a warning is left to the collection, which reports it."""
+    gc.disable()        # Syntax trees have many objects, and no cycles.
     warnings.simplefilter("error")
     rewrite.exec = lambda *_: None      # pytest's loader cannot cache a module without running it.
     loader = config.pluginmanager.rewrite_hook
