@@ -1,6 +1,5 @@
 """Builds the COMMIT message of a write, with the result of each row operation. Declared in commit_writer.pxd."""
 
-# Pickles have this name, and earlier releases that share a directory accept no other.
 FailedRow = namedtuple("FailedRow", "number code reason key", module=__name__)
 
 cdef enum:

@@ -11,6 +11,10 @@
 #include <stdint.h>
 #include <string.h>
 
+#ifndef KUDU_HOT        /* setup.py defines it, and the benchmarks' C programs do not. */
+#define KUDU_HOT
+#endif
+
 typedef uint32_t (*kudu_crc_fn)(uint32_t reg, const uint8_t *data, size_t size);
 
 #define KUDU_CRC_POLY_REFLECTED 0x82F63B78u
@@ -33,7 +37,7 @@ static void kudu_crc_table_init(void) {
         }
 }
 
-static uint32_t kudu_crc_by_table(uint32_t reg, const uint8_t *data, size_t size) {
+static KUDU_HOT uint32_t kudu_crc_by_table(uint32_t reg, const uint8_t *data, size_t size) {
     while (size >= 8) {
         uint32_t low = reg ^ ((uint32_t)data[0] | (uint32_t)data[1] << 8 | (uint32_t)data[2] << 16 | (uint32_t)data[3] << 24);
         reg = kudu_crc_table[7][low & 0xFF] ^ kudu_crc_table[6][(low >> 8) & 0xFF]
@@ -103,7 +107,7 @@ static inline uint64_t kudu_load64(const uint8_t *data) {
 }
 
 __attribute__((target("sse4.2")))
-static uint32_t kudu_crc_x86_short(uint32_t reg, const uint8_t *data, size_t size) {
+static KUDU_HOT uint32_t kudu_crc_x86_short(uint32_t reg, const uint8_t *data, size_t size) {
     uint64_t wide = reg;
     while (size >= 8) {
         wide = _mm_crc32_u64(wide, kudu_load64(data));
@@ -142,7 +146,7 @@ static inline void kudu_crc_three(const uint8_t *data, size_t n, uint64_t *a, ui
 }
 
 __attribute__((target("sse4.2,pclmul")))
-static uint32_t kudu_crc_by_sse42_pclmul(uint32_t reg, const uint8_t *data, size_t size) {
+static KUDU_HOT uint32_t kudu_crc_by_sse42_pclmul(uint32_t reg, const uint8_t *data, size_t size) {
     for (int b = 0; b < KUDU_CRC_BLOCKS; b++) {
         size_t n = kudu_crc_block_bytes[b];
         __m128i shifts = _mm_set_epi64x(kudu_crc_shift_once[b], kudu_crc_shift_twice[b]);
@@ -166,7 +170,7 @@ static inline uint32_t kudu_crc_skip(int b, uint32_t reg) {
 }
 
 __attribute__((target("sse4.2")))
-static uint32_t kudu_crc_by_sse42(uint32_t reg, const uint8_t *data, size_t size) {
+static KUDU_HOT uint32_t kudu_crc_by_sse42(uint32_t reg, const uint8_t *data, size_t size) {
     for (int b = 0; b < KUDU_CRC_BLOCKS; b++) {
         size_t n = kudu_crc_block_bytes[b];
         while (size >= 3 * n) {
@@ -190,7 +194,7 @@ static uint32_t kudu_crc_by_sse42(uint32_t reg, const uint8_t *data, size_t size
 #endif
 
 __attribute__((target("+crc")))
-static uint32_t kudu_crc_by_armv8(uint32_t reg, const uint8_t *data, size_t size) {
+static KUDU_HOT uint32_t kudu_crc_by_armv8(uint32_t reg, const uint8_t *data, size_t size) {
     while (size >= 8) {
         uint64_t value;
         memcpy(&value, data, 8);

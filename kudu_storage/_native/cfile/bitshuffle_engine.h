@@ -41,6 +41,7 @@ static inline uint64_t kudu_bshuf_tile(uint64_t x) {
 }
 
 /* ---- portable ---------------------------------------------------------------------------------------------------- */
+KUDU_HOT
 static void kudu_bshuf_rows_to_plane_c(const uint8_t *rows, size_t stride, uint8_t *plane, size_t first, size_t groups) {
     for (size_t g = first; g < groups; g++) {
         uint64_t tile = 0;
@@ -52,6 +53,7 @@ static void kudu_bshuf_rows_to_plane_c(const uint8_t *rows, size_t stride, uint8
     }
 }
 
+KUDU_HOT
 static void kudu_bshuf_plane_to_rows_c(const uint8_t *plane, uint8_t *rows, size_t stride, size_t first, size_t groups) {
     for (size_t g = first; g < groups; g++) {
         uint64_t tile = 0;
@@ -63,6 +65,7 @@ static void kudu_bshuf_plane_to_rows_c(const uint8_t *plane, uint8_t *rows, size
     }
 }
 
+KUDU_HOT
 static void kudu_bshuf_planes_to_elements_c(const uint8_t *planes, uint8_t *elements, size_t first, size_t count,
                                             size_t total, size_t width) {
     for (size_t i = first; i < count; i++)
@@ -70,6 +73,7 @@ static void kudu_bshuf_planes_to_elements_c(const uint8_t *planes, uint8_t *elem
             elements[i * width + b] = planes[b * total + i];
 }
 
+KUDU_HOT
 static void kudu_bshuf_elements_to_planes(const uint8_t *elements, uint8_t *planes, size_t count, size_t width) {
     switch (width) {     /* constant strides, so that the compiler can vectorise */
     case 1:
@@ -102,6 +106,7 @@ static void kudu_bshuf_elements_to_planes(const uint8_t *elements, uint8_t *plan
     }
 KUDU_BSHUF_TILES(__m128i, _mm_set1_epi64x, _mm_srli_epi64, _mm_slli_epi64, _mm_xor_si128, _mm_and_si128)
 
+KUDU_HOT
 static void kudu_bshuf_rows_to_plane_sse2(const uint8_t *rows, size_t stride, uint8_t *plane, size_t first, size_t groups) {
     size_t g = first;
     for (; g + 16 <= groups; g += 16) {
@@ -130,6 +135,7 @@ static void kudu_bshuf_rows_to_plane_sse2(const uint8_t *rows, size_t stride, ui
     kudu_bshuf_rows_to_plane_c(rows, stride, plane, g, groups);
 }
 
+KUDU_HOT
 static void kudu_bshuf_plane_to_rows_sse2(const uint8_t *plane, uint8_t *rows, size_t stride, size_t first, size_t groups) {
     size_t g = first;
     for (; g + 2 <= groups; g += 2) {
@@ -144,7 +150,7 @@ static void kudu_bshuf_plane_to_rows_sse2(const uint8_t *plane, uint8_t *rows, s
 }
 
 /* ---- AVX2: the low lane does groups g..g+15, the high lane g+16..g+31 ---------------------------------------------- */
-#define KUDU_AVX2 __attribute__((target("avx2")))
+#define KUDU_AVX2 KUDU_HOT __attribute__((target("avx2")))
 
 KUDU_AVX2 static void kudu_bshuf_rows_to_plane_avx2(const uint8_t *rows, size_t stride, uint8_t *plane, size_t first,
                                                     size_t groups) {
@@ -201,6 +207,7 @@ KUDU_AVX2 static void kudu_bshuf_plane_to_rows_avx2(const uint8_t *plane, uint8_
 }
 
 /* ---- planes to elements: 16 elements at a time, pairs of planes, then pairs of pairs -------------------------------- */
+KUDU_HOT
 static void kudu_bshuf_planes_to_elements(const uint8_t *planes, uint8_t *elements, size_t count, size_t width) {
     size_t i = 0;
     if (width != 2 && width != 4 && width != 8) {
@@ -243,6 +250,7 @@ static void kudu_bshuf_planes_to_elements(const uint8_t *planes, uint8_t *elemen
     kudu_bshuf_planes_to_elements_c(planes, elements, i, count, count, width);
 }
 #else
+KUDU_HOT
 static void kudu_bshuf_planes_to_elements(const uint8_t *planes, uint8_t *elements, size_t count, size_t width) {
     kudu_bshuf_planes_to_elements_c(planes, elements, 0, count, count, width);
 }

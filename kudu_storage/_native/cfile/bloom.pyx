@@ -27,7 +27,7 @@ cdef extern from * nogil:
         return kudu_mix((high ^ a) * mul) * mul;
     }
 
-    static uint64_t kudu_city_short(const uint8_t *s, size_t n) {
+    static KUDU_HOT uint64_t kudu_city_short(const uint8_t *s, size_t n) {
         if (n > 8) {
             uint64_t a = kudu_load64(s), b = kudu_load64(s + n - 8);
             return kudu_pair(a, kudu_rotate(b + n, (unsigned) n)) ^ b;
@@ -42,14 +42,14 @@ cdef extern from * nogil:
         return kudu_k2;
     }
 
-    static uint64_t kudu_city_32(const uint8_t *s, size_t n) {
+    static KUDU_HOT uint64_t kudu_city_32(const uint8_t *s, size_t n) {
         uint64_t a = kudu_load64(s) * kudu_k1, b = kudu_load64(s + 8);
         uint64_t c = kudu_load64(s + n - 8) * kudu_k2, d = kudu_load64(s + n - 16) * kudu_k0;
         return kudu_pair(kudu_rotate(a - b, 43) + kudu_rotate(c, 30) + d,
                          a + kudu_rotate(b ^ kudu_k3, 20) - c + n);
     }
 
-    static uint64_t kudu_city_64(const uint8_t *s, size_t n) {
+    static KUDU_HOT uint64_t kudu_city_64(const uint8_t *s, size_t n) {
         uint64_t z = kudu_load64(s + 24);
         uint64_t a = kudu_load64(s) + (n + kudu_load64(s + n - 16)) * kudu_k0;
         uint64_t b = kudu_rotate(a + z, 52), c = kudu_rotate(a, 37);
@@ -81,7 +81,7 @@ cdef extern from * nogil:
         return (kudu_two) {a + z, b + c};
     }
 
-    static uint64_t kudu_city(const uint8_t *s, size_t n) {
+    static KUDU_HOT uint64_t kudu_city(const uint8_t *s, size_t n) {
         if (n <= 16)
             return kudu_city_short(s, n);
         if (n <= 32)

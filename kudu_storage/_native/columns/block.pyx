@@ -462,9 +462,6 @@ def restored(schema, int64_t row_count, columns):
     return block
 
 
-# Pickles have this name, and earlier releases that share a directory accept no other.
-
-
 cdef int restore_column(ColumnBuffers* column, int64_t row_count, bytes validity, bytes cells,
                         bytes data) except -1:
     cdef int64_t row
