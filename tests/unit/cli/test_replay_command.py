@@ -159,7 +159,7 @@ def test_the_replay_of_a_log_alone_imports_nothing_that_reads_flushed_rows() -> 
     command = [sys.executable, "-X", "importtime", "-m", "kudu_storage", "replay", str(S01)]
     done = subprocess.run(command, capture_output=True, text=True, check=True)
     imported = {line.rpartition("|")[2].strip().removeprefix("kudu_storage.") for line in done.stderr.splitlines()}
-    assert "replay.read_replica" in imported
+    assert "tablet.bootstrap.read_replica" in imported
     assert not imported & {"fs.blocks.log_manager", "tablet.stores.disk_rowset", "tablet.scans.tablet_scan"}
 
 

@@ -15,8 +15,7 @@ MARGIN_BYTES = 14 * MIB     # docs/internals/log.md, "Memory"
 PRELUDE = """
 import json, os, random, re, sys
 from kudu_storage import Log
-from kudu_storage._native.wal import drop_all
-from kudu_storage._native.wal import mapped_bytes, set_fast_time
+from kudu_storage._native.wal import drop_kept_batches, mapped_bytes, set_fast_time
 
 def resident_bytes():
     with open("/proc/self/smaps_rollup") as file:
@@ -84,11 +83,11 @@ def test_a_kept_entry_holds_only_its_own_batch(tmp_path):
     resident_bytes, mapped_bytes, mapped_at_last = result_of("""
 kept = [entry for entry in map(append, [60_000] * 250) if entry.index % 25 == 0]
 log.close()
-drop_all()
+drop_kept_batches()
 sizes = [resident_bytes() - before, mapped_bytes()]
 assert all(bytes(entry) == noise[entry.index - 1:][:60_000] for entry in kept)
 del kept
-drop_all()
+drop_kept_batches()
 print([*sizes, mapped_bytes()])
 """, tmp_path)
     assert 0 < mapped_bytes <= 10 * 64 << 10 and mapped_at_last == 0
@@ -100,7 +99,7 @@ def test_a_forked_child_frees_and_takes_batches_without_harm_to_its_parent(tmp_p
 kept = [append(60_000) for _ in range(100)]
 if os.fork() == 0:
     del kept
-    drop_all()
+    drop_kept_batches()
     log = Log.open(sys.argv[1] + "/child", create=True, durability="os")
     os._exit(any(bytes(append(70_000)) != noise[index:][:70_000] for index in range(100)))
 status = os.wait()[1]
