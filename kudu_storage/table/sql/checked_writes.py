@@ -162,8 +162,8 @@ class CheckedWrites(Statement):
 
     def _change(self, batch: Any) -> None:
         first = batch.num_columns - len(self._query.returned_names)
-        as_read = batch.select([*range(len(self._keys)), *range(first, batch.num_columns)])
-        if as_read.num_columns < len(self.read):
+        as_read: Any = _as_stream(batch.select([*range(len(self._keys)), *range(first, batch.num_columns)]))
+        if len(as_read.schema) < len(self.read):
             found = self._looked_up(self._keys_of(batch))       # A range partition may have been dropped.
             batch = batch.filter([row is not None for row in found])
             as_read = self._stream(self.read, filter(None, found))
@@ -189,7 +189,7 @@ class CheckedWrites(Statement):
                 self._send(op, batch.take(list(chosen)), self._stream(read, chosen.values()))
         changed = self._keys_in(self._changed) if plain else set()
         if unchecked := [place for place, key in plain.items() if key not in changed]:
-            self.add(self._target.write(batch.take(unchecked), "upsert"))
+            self.add(self._target.write(_as_stream(batch.take(unchecked)), "upsert"))
 
     def _looked_up(self, keys: Sequence[Key]) -> list[Any]:
         """Return the rows as the evaluation has seen them."""
@@ -204,7 +204,7 @@ class CheckedWrites(Statement):
         return ArrowStream(schema, [ColumnBlock.from_tuples(schema, cells)], strings_as_binary=True)
 
     def _send(self, op: RowOp, operations: Any, as_read: Any) -> None:
-        for request in self.requests(op, operations, as_read):
+        for request in self.requests(op, _as_stream(operations), as_read):
             self.note(request, self._target.table._write_operations(request, self._target.timeout_s))
 
     def _keys_of(self, batch: Any) -> list[Key]:
@@ -232,3 +232,8 @@ def _bits(values: Any) -> list[Any]:
     is_raw = arrow.types.is_primitive(values.type) and values.type not in (arrow.bool_(), arrow.null())
     return list((values.view(arrow.binary(values.type.byte_width)) if is_raw or arrow.types.is_decimal(values.type)
                  else values).to_pylist())
+
+
+def _as_stream(batch: Any) -> RowStream:
+    """Stored cells that Python cannot read pass without a warning only in a stream of ours."""
+    return RowStream(batch.schema, [batch], lambda: None)

@@ -177,7 +177,7 @@ class RowWriter:
                 schema = schema.set(place, field.with_metadata({STORED_TYPE: "STRING"}))
             elif place in read:
                 schema = schema.set(place, field.with_metadata({STORED_TYPE: read[place].type.name}))
-        return schema, batches
+        return schema, (import_pyarrow().RecordBatch.from_arrays(batch.columns, schema=schema) for batch in batches)
 
     def _deliver(self, parsed: Insert | Change, target: Target, sink: Sink, query: RowQuery, schema: Any,
                  batches: Iterator[Any]) -> int:

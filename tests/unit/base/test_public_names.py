@@ -1,4 +1,4 @@
-"""The servers and the local cluster can be imported from `consensus`, which loads them on first use."""
+"""`kudu_servers` lists the servers and the local cluster, and loads them on first use."""
 from __future__ import annotations
 
 import subprocess
@@ -7,13 +7,11 @@ import sys
 import pytest
 
 PROGRAM = """
-import sys, consensus
+import sys, kudu_servers
 homes = {"TabletServer": "kudu_servers.tserver.server", "Master": "kudu_servers.master.server",
          "LocalCluster": "kudu_servers.local.cluster"}
-assert set(homes) <= set(dir(consensus)) and not set(homes.values()) & set(sys.modules)
-assert all(getattr(consensus, name) is getattr(sys.modules[home], name) for name, home in homes.items())
-assert {name: getattr(consensus, name).__module__ for name in homes} == {
-    name: home.replace("kudu_servers", "consensus") for name, home in homes.items()}
+assert set(homes) <= set(dir(kudu_servers)) and not set(homes.values()) & set(sys.modules)
+assert all(getattr(kudu_servers, name) is getattr(sys.modules[home], name) for name, home in homes.items())
 """
 
 
