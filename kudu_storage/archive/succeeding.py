@@ -117,9 +117,15 @@ def writes_of_copies(catalog: Catalog, source: SourceDir) -> Iterator[str]:
     for service in catalog.services:
         for copy in service.current if service.is_unclaimed and not service.source(source.directory_id) else ():
             if (copy.restored_from == source.directory_id or copy.tablet_ids & source.tablet_ids) \
-                    and copy.first_used > source.last_used:
+                    and copy.first_used > source.last_used and not _is_given_up(catalog, copy):
                 yield (f"only its copy {copy} has been in use since; if that is the real service, "
                        f"{_restore_command(service, copy)} restores it")
+
+
+def _is_given_up(catalog: Catalog, copy: SourceDir) -> bool:
+    """Return whether the user has chosen another branch of each of its logs, and it has not gone on since."""
+    return bool(copy.logs) and not any(one in own.branches for tablet_id, own in copy.logs.items()
+                                       for one in catalog.histories[tablet_id].current())
 
 
 def _restore_command(service: Service, source: SourceDir) -> str:

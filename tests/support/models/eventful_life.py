@@ -149,7 +149,7 @@ class EventfulLife(abc.ABC):
     def check(self, state: State) -> None:
         is_certain = state.at is None and self.has_stored_backup and not self.has_fork
         self.compare(lambda out: archive.restore(self.archive, "service", out, at=state.at, key=self.key,
-                                                 surviving=self.random.random() < 0.5),
+                                                 surviving=self.random.random() < 0.5, accept_loss=self.has_fork),
                      state, "the repository", () if is_certain else (CorruptionError, InvalidArgument))
         if not state.backups:
             return

@@ -88,3 +88,21 @@ def test_a_lost_disk_and_a_backup_without_an_archive_are_not_refused(earlier):
     shutil.rmtree("shop")
     for repository in "safe", "elsewhere":
         assert run_ours("archive", "restore", repository, "shop", f"from-{repository}").returncode == 0
+
+
+def test_the_writes_of_a_copy_count_as_a_loss_until_the_original_is_chosen():
+    with Tablet.open("shop", create=SCHEMA, archive="safe") as table:
+        table.insert((1,))
+    archive.backup("shop", "safe")
+    with Tablet.open("shop", archive="safe") as table:
+        table.insert((2,))
+        original = table.log.stats()["archive"]["timeline"]
+    shutil.copytree("shop", "drill")
+    with Tablet.open("drill", archive="safe") as table:
+        table.insert((3,))
+    with pytest.raises(LossNotAccepted, match="only its copy"):
+        archive.restore("safe", "shop", "out")
+    archive.choose("safe", original)
+    assert not archive.restore("safe", "shop", "out").losses
+    with Tablet.open("out") as table:
+        assert table.scan().read_all_tuples() == [(1,), (2,)]
