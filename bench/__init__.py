@@ -1,6 +1,4 @@
 """The benchmarks. `python bench` lists them, and README.md has their figures."""
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 from typing import Final

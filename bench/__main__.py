@@ -1,6 +1,4 @@
 """Runs a benchmark: python bench NAME [OPTION...]. `python bench NAME --help` gives its method and its options."""
-from __future__ import annotations
-
 import ast
 import os
 import runpy

@@ -2,8 +2,6 @@
 
 The former print rates beside those of a C program (shared/rates.py) in place of pytest-benchmark's table of times.
 """
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterator
 from pathlib import Path

@@ -2,8 +2,6 @@
 
 Run it after you have changed one of those figures. It measures nothing.
 """
-from __future__ import annotations
-
 import argparse
 import math
 import re

@@ -6,8 +6,6 @@ Each command's output goes to a file in OUT. A command whose file is there alrea
 be continued. It takes 75 to 105 minutes, and needs the peers that the page lists, a JDK and Maven.
 `cluster.ycsb` explains YCSB.
 """
-from __future__ import annotations
-
 import argparse
 import os
 import re

@@ -6,8 +6,6 @@ Each checkout has a process, and the processes take turns. Nothing is synced, an
 CPU time of all threads, and its ratio to the first checkout's in the same round. Uses only what 0.7.0 has.
 Needs pyarrow.
 """
-from __future__ import annotations
-
 import argparse
 import asyncio
 import contextlib

@@ -4,8 +4,6 @@
 
 Kill it, delete the directory, and start it again. It has lost no more than the last ARCHIVE_TIMEOUT seconds.
 """
-from __future__ import annotations
-
 import itertools
 import sys
 import time

@@ -1,6 +1,4 @@
 """Child processes of tests import the same kudu_storage as the tests, not whatever the current directory holds."""
-from __future__ import annotations
-
 import os
 import signal
 from pathlib import Path

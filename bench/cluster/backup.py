@@ -5,8 +5,6 @@
 The scan reads a snapshot into Arrow and discards it. The write upserts batches that are already in memory into a new
 table. The peak memory is that of the commands, each run once for the table and once for a tenth of it.
 """
-from __future__ import annotations
-
 import argparse
 import shutil
 import subprocess

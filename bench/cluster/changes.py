@@ -5,8 +5,6 @@
 Latency runs from a write's acknowledgement to the event with its row, in another client. The cost of an idle stream is
 the CPU time with it minus the CPU time without it.
 """
-from __future__ import annotations
-
 import argparse
 import random
 import statistics

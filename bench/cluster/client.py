@@ -14,8 +14,6 @@ What is compared, each within a round, and printed as the median of the rounds' 
 Both sides write into tables of their own with the same schema and partitions. Needs the real Kudu (`.ci/fetch-kudu`)
 and polars.
 """
-from __future__ import annotations
-
 import argparse
 import asyncio
 import random

@@ -10,8 +10,6 @@ between them, so that they meet the deltas and the compactions that the writes h
 files from the page cache before each of these. --growth also measures the table when it has a tenth of its rows.
 Needs numpy and pyarrow, and tpchgen-cli for lineitem.
 """
-from __future__ import annotations
-
 import argparse
 import contextlib
 import os

@@ -6,8 +6,6 @@ In each round, each side gets a new tablet server, and the same client loads and
 server flushes meanwhile. Scans begin when all rows are flushed, and its block cache is too small to spare it the
 decryption. The order of the sides alternates.
 """
-from __future__ import annotations
-
 import argparse
 import tempfile
 from pathlib import Path

@@ -7,8 +7,6 @@
 itself every 2 s, which adds to these times. `scale`: the tablet servers are simulated, as in master.py. The first
 request also loads the web libraries.
 """
-from __future__ import annotations
-
 import argparse
 import asyncio
 import contextlib

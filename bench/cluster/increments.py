@@ -5,8 +5,6 @@
 Each caller is an asyncio task that waits for its response. Tasks that share an open table share its RPCs; with a table
 each, every operation is an RPC. CPU time is that of the client and the three tablet servers together.
 """
-from __future__ import annotations
-
 import argparse
 import asyncio
 import time

@@ -6,8 +6,6 @@
 cluster that takes tables. Memory is the proportional set size of the servers and their keeper, with one table.
 Real tablet servers call a master that was not yet up again after a second; here they do after 50 ms.
 """
-from __future__ import annotations
-
 import argparse
 import json
 import os

@@ -11,8 +11,6 @@ Each side has one tablet server and tables of four tablets. The first three are 
 and again after they were flushed; from then on, the servers flush every second. The sides take turns. The same keys are
 used beforehand, so their blocks are cached. Needs pyarrow.
 """
-from __future__ import annotations
-
 import argparse
 import contextlib
 import os

@@ -7,8 +7,6 @@ tablet and key. The load comes from one thread that only fills in prepared frame
 time is shown. The ceiling is the rate at which the leader's loop would fill a core. With --before, servers that run on
 another interpreter, with another version of the package, take turns with those of this one.
 """
-from __future__ import annotations
-
 import argparse
 import asyncio
 import contextlib

@@ -6,8 +6,6 @@ The servers report to a real master. Tablets are created by direct calls, one af
 of its own. With --replicas 3 three servers of a kind hold all tablets; figures are of the first. The large tablets have
 their rows in the log only when that server is killed; times of the start count from the start of its process.
 """
-from __future__ import annotations
-
 import argparse
 import asyncio
 import os

@@ -7,8 +7,6 @@
 `scale`: the tablet servers are simulated in this process by their heartbeats, one a second each. While they are "busy"
 each leader also reports new sizes of each of its tablets every five seconds, as under writes to all tablets.
 """
-from __future__ import annotations
-
 import argparse
 import asyncio
 import contextlib

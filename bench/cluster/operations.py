@@ -8,8 +8,6 @@ Kudu's take turns, each on a fresh cluster, with their default flags. The time i
 
 The writer sends a batch of ten rows every 20 ms and waits for it. Its longest batch is the gap that users would see.
 """
-from __future__ import annotations
-
 import argparse
 import json
 import re

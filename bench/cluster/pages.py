@@ -4,8 +4,6 @@
 
 Gaps are in CPU time, so that other work on the machine does not count.
 """
-from __future__ import annotations
-
 import argparse
 import asyncio
 import contextlib

@@ -13,8 +13,6 @@ kept for the next run of the queries. Exits with 1 if a result differs from Duck
 
 The floor is the same query without any RPC: the client remembers the table, and the rows that each scan returned.
 """
-from __future__ import annotations
-
 import argparse
 import contextlib
 import os

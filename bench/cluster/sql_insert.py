@@ -5,8 +5,6 @@
 Each load is a new process that fills a new table on one tablet server. insert_arrow() gets pyarrow's batches of the
 same file. Imports and the start of DuckDB are not timed. Memory is the peak resident size of the loading process.
 """
-from __future__ import annotations
-
 import argparse
 import json
 import subprocess

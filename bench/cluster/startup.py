@@ -5,8 +5,6 @@
 Each run is a new process from fork to exit, with compiled byte code in place. The figure to hold is a ratio under 2 for
 `kudu-storage --help`. `import click` is most of both.
 """
-from __future__ import annotations
-
 import argparse
 import statistics
 import subprocess

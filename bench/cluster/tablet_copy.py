@@ -5,8 +5,6 @@
 All four take turns on the same tablet, whose blocks hold random bytes. Each copy is a process of its own, timed from
 its start to its end; each syncs what it syncs. Prints MiB a second and CPU seconds of the copying process.
 """
-from __future__ import annotations
-
 import argparse
 import asyncio
 import os

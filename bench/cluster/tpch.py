@@ -5,8 +5,6 @@
 
 With --dir, the Parquet files and the loaded cluster are kept for the next run. Exits with 1 if a result differs.
 """
-from __future__ import annotations
-
 import argparse
 import contextlib
 import statistics

@@ -20,8 +20,6 @@ of the three tablet servers together. "Loop" is the CPU time of our servers' mai
 replica's log. Needs the real Kudu (`.ci/fetch-kudu`), and Java for `java-scan` and `gap`.
 With --earlier, the tablet servers of another build of this package take the place of Kudu's.
 """
-from __future__ import annotations
-
 import argparse
 import contextlib
 import os

@@ -5,8 +5,6 @@
 The counts of native modules repeat to the instruction. Those of the interpreter and libc include the server's timers,
 so they grow when the machine is busy.
 """
-from __future__ import annotations
-
 import argparse
 import asyncio
 import json

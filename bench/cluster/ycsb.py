@@ -14,8 +14,6 @@ With --kills, workload A runs at a fixed rate while one leader after another is 
 is printed. After each kill this package's client writes to all tablets, which gives its own gap. Then the server is
 restarted, and the next kill follows as soon as all its replicas have a leader.
 """
-from __future__ import annotations
-
 import argparse
 import asyncio
 import bisect

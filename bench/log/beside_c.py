@@ -4,8 +4,6 @@ Each run has a process of its own, which times itself (compare/measure.py). pyte
 entry as the time of a round. So its operations per second are entries per second, and its comparisons hold even if
 two commits do different amounts of work.
 """
-from __future__ import annotations
-
 import dataclasses
 import functools
 import statistics

@@ -1,6 +1,4 @@
 """The hit rate of a log cache that knows the future, and evicts what is needed last (Belady's rule). Pure."""
-from __future__ import annotations
-
 from bisect import bisect_right, insort
 
 

@@ -4,8 +4,6 @@ They use a real log's cache as a leader does: followers read serialised batches,
 what all followers have. There is no network and no sync. The hit rate is the share of batches that came from the cache.
 The log's own counters would overstate it, because they count one miss for a read of many batches from disk.
 """
-from __future__ import annotations
-
 import json
 import sys
 from collections.abc import Callable

@@ -1,6 +1,4 @@
 """Logs for the benchmarks, built from real batches without Python per row at measuring time."""
-from __future__ import annotations
-
 import struct
 from pathlib import Path
 

@@ -9,8 +9,6 @@ says what is in them: any replay must arrive at `rows` and `checksum`.
 
 Needs the real Kudu (`.ci/fetch-kudu`). Never writes into an existing DIR.
 """
-from __future__ import annotations
-
 import argparse
 import json
 import re

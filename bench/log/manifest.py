@@ -4,8 +4,6 @@
 
 Two new logs a round, one with a manifest and one without, take one entry a call in turns of 20 calls.
 """
-from __future__ import annotations
-
 import contextlib
 import random
 import statistics

@@ -8,8 +8,6 @@ its processes have counted. A second table compares one process with and without
 pause of a process when another one is killed, which for a tablet is the owner. For a tablet, a fourth compares a
 guest's `get()` with the owner's.
 """
-from __future__ import annotations
-
 import argparse
 import contextlib
 import functools

@@ -8,8 +8,6 @@ its rebuild reads all segments. Another is taken after the tenth, so its rebuild
 Times are those of whole commands, and all must report the same checksum. `--baseline` runs the commands on segments
 alone with another installation's Python, such as that of the previous release.
 """
-from __future__ import annotations
-
 import argparse
 import json
 import os

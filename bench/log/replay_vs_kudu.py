@@ -13,8 +13,6 @@ beside it.
 A round counts only if both arrive at the rows of `meta.json` and ours at its checksum; otherwise nothing is reported
 and the exit code is 1. Needs the real Kudu (`.ci/fetch-kudu`); `--only kudu` and `--only ours` run one side.
 """
-from __future__ import annotations
-
 import argparse
 import json
 import os

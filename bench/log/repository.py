@@ -3,8 +3,6 @@
 A log with tiny segments is written without an archive, and its closed segments are linked into the timeline, which
 saves their syncs. Each command is a new process. Use a directory in memory, because the log syncs each segment too.
 """
-from __future__ import annotations
-
 import argparse
 import os
 import subprocess

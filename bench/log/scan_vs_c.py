@@ -3,8 +3,6 @@
     python bench log.scan_vs_c [--mib 256] [--rounds 15] [--dir DIR]
 Prints for small (real) and larger batches: MB/s of both; median, smallest and largest ratio of C to reader seconds.
 """
-from __future__ import annotations
-
 import argparse
 import ctypes
 import os

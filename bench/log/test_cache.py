@@ -1,6 +1,4 @@
 """The log cache at its limit, with its hit rate and peak memory. cache_work.py has the workloads."""
-from __future__ import annotations
-
 import statistics
 
 import pytest

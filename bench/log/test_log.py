@@ -1,6 +1,4 @@
 """Micro-benchmarks of reading and opening a log (pytest-benchmark). compare/run.py has ratios."""
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator
 from contextlib import closing

@@ -1,6 +1,4 @@
 """Scan MB/s and CRC GB/s (pytest-benchmark). The ratio to a plain C loop is measured by scan_vs_c.py, interleaved."""
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from typing import Any

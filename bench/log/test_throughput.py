@@ -1,6 +1,4 @@
 """Appends to the log, beside a C program that only copies, checksums and writes. bench/README.md has the method."""
-from __future__ import annotations
-
 import pytest
 
 from bench.log.beside_c import in_table, measure

@@ -4,8 +4,6 @@
 
 Two new logs a round, one with zeros and one without, take one entry a call in turns of 100 calls.
 """
-from __future__ import annotations
-
 import statistics
 import tempfile
 import time

@@ -3,8 +3,6 @@
 The driver is one of the members, and runs one workload in its life. It begins as soon as the others have joined, while
 it may still be the only voter. So only operations count that began once there were three voters.
 """
-from __future__ import annotations
-
 import re
 import shutil
 import subprocess

@@ -1,6 +1,4 @@
 """Three members as processes on the loopback, and the group of ours. dqlite.py has the other."""
-from __future__ import annotations
-
 import json
 import select
 import shutil

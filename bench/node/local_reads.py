@@ -1,6 +1,4 @@
 """A node's get(consistency="local") against a `Tablet`'s get(), on the same rows."""
-from __future__ import annotations
-
 import asyncio
 import multiprocessing
 import random

@@ -2,8 +2,6 @@
 
 Each line is a JSON list of the method's name and arguments, and the result is one line of JSON on stdout.
 """
-from __future__ import annotations
-
 import asyncio
 import base64
 import json

@@ -20,8 +20,6 @@ composed   Upserts with values of 100 bytes, against a Master and a TabletServer
 local      get() with consistency="local" against a Tablet's, for random keys of --rows narrow rows. The node is a group
            by itself, and flushed rows are cached. Times are CPU time, but elapsed time for the process that uses RPCs.
 """
-from __future__ import annotations
-
 import argparse
 import contextlib
 import sys

@@ -5,8 +5,6 @@
 Three replicas share one event loop and talk over Kudu RPC, with durability "os" and an apply() that does nothing. So
 all members' CPU time counts against the rate, and no disk hides it. The two groups take turns.
 """
-from __future__ import annotations
-
 import argparse
 import asyncio
 import contextlib

@@ -5,8 +5,6 @@
 Three replicas' cores, messages handed over at once. The operations of a batch do not matter, which the second row
 shows.
 """
-from __future__ import annotations
-
 import argparse
 import time
 

@@ -5,8 +5,6 @@
 Three replicas in one loop, durability "os", one batch at a time, so that nothing is shared between batches. The time
 includes the kernel's, and that of an apply() that does nothing. The transport in memory has no fast path.
 """
-from __future__ import annotations
-
 import argparse
 import asyncio
 import contextlib

@@ -7,8 +7,6 @@ processes together. The floor moves the same numbers of bytes and does nothing w
 no futures, no deadlines, all responses of one read written at once. The rounds of all subjects alternate; medians are
 shown with the smallest and largest. The server is a process of its own.
 """
-from __future__ import annotations
-
 import argparse
 import asyncio
 import statistics

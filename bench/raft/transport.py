@@ -6,8 +6,6 @@ A leader's update is encoded from a batch of the log (`first peer`), then for th
 a follower decodes it into an entry batch for its log; the response is encoded and decoded. The median of the rounds is
 shown with the smallest and largest, in microseconds.
 """
-from __future__ import annotations
-
 import argparse
 import statistics
 import time

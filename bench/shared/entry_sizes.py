@@ -1,6 +1,4 @@
 """The command of a benchmark that compares kinds of log for several sizes of entry."""
-from __future__ import annotations
-
 import argparse
 import random
 import tempfile

@@ -1,6 +1,4 @@
 """Formats pytest-benchmark's results, whose times are seconds per entry, as rates. Pure: opens nothing."""
-from __future__ import annotations
-
 from typing import Any
 
 Result = dict[str, Any]

@@ -2,8 +2,6 @@
 
 Each benchmark starts its own servers through tests/support/real_kudu/oracle.py.
 """
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,6 +1,4 @@
 """Figures of several rounds, ours beside Kudu's, as a table. Imports nothing of the package."""
-from __future__ import annotations
-
 import os
 import statistics
 from collections.abc import Mapping, Sequence

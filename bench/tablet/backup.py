@@ -8,8 +8,6 @@ writer upserts random rows among the last 100,000 without a pause: "small" one r
 one before and after. The backup runs in a thread of the writer's process, or as `kudu-storage backup`, whose peak
 memory includes the interpreter.
 """
-from __future__ import annotations
-
 import argparse
 import os
 import random

@@ -7,8 +7,6 @@ rowsets overlap; then they are merged; then a third of the rows is changed in de
 sqlite3 has the same rows in a file of its own, with a WAL and room for all in its cache, and reads them one by one:
 each as a transaction, as it is mostly used, and all within one. CPU time of the thread, READS reads a turn.
 """
-from __future__ import annotations
-
 import argparse
 import json
 import random

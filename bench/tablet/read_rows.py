@@ -8,8 +8,6 @@ always does. pyarrow runs with one thread and with its own choice, polars with i
 round: their time over ours, by the clock and by CPU time. With --times-ten the same rows ten times over are read
 as a stream, and the growth of time and memory is reported.
 """
-from __future__ import annotations
-
 import argparse
 import random
 import resource

@@ -14,8 +14,6 @@ Kudu of its server alone, so without what the client spends on taking the rows. 
 as there are cores; all columns, and one. Then scans with predicates that leave one row in a hundred: a range of
 keys, and numbers here and there.
 """
-from __future__ import annotations
-
 import argparse
 import os
 import re

@@ -11,8 +11,6 @@ other's time over ours within a round:
                kudu     the server that has these files open, asked for the same layout and size of responses over
                         loopback; its CPU time alone, which has the sending of the responses in it
 """
-from __future__ import annotations
-
 import argparse
 import asyncio
 import sys

@@ -11,8 +11,6 @@ tablet counts its syncs. LMDB and RocksDB pack and unpack their rows with `struc
 that its key is new. A release without `get_range()` reads ranges and pages with a scanner. Nine rounds take about a
 minute. bench/README.md says how to install the peers.
 """
-from __future__ import annotations
-
 import argparse
 import contextlib
 import importlib.util

@@ -2,8 +2,6 @@
 
     pytest bench/tablet/test_row_text.py --benchmark-columns=min,median,stddev,rounds
 """
-from __future__ import annotations
-
 import random
 from typing import Any
 

@@ -7,8 +7,6 @@ sides. "fsync" stands against synchronous=FULL, and "os" against NORMAL, which s
 
 The floor decides, logs and applies the same inserts, without the transaction's objects, checks and pause of writers.
 """
-from __future__ import annotations
-
 import argparse
 import contextlib
 import itertools

@@ -5,8 +5,6 @@
 Both take turns in one process; sqlite3 runs with journal_mode=WAL and synchronous=OFF where the log does not sync,
 else synchronous=FULL. Times are CPU time of the process (its threads too) unless --wall.
 """
-from __future__ import annotations
-
 import argparse
 import random
 import shutil

@@ -1,6 +1,4 @@
 """An MkDocs hook that warns about each name in the API reference that has no docstring."""
-from __future__ import annotations
-
 import logging
 import re
 from collections.abc import Iterator

@@ -1,6 +1,4 @@
 """Render the table of files as Markdown. `python docs/tools/file_table.py` writes the page, and a test compares it."""
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Final
 

@@ -1,6 +1,4 @@
 """Render the flags of the tablet server and the master as Markdown, for the page reference/flags.md."""
-from __future__ import annotations
-
 import html
 import re
 from collections.abc import Iterable, Sequence

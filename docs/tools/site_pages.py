@@ -2,8 +2,6 @@
 
 Pages link to each other by their paths in the repository, so that they also work where the source is browsed.
 """
-from __future__ import annotations
-
 import posixpath
 import re
 import runpy

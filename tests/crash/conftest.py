@@ -1,6 +1,4 @@
 """Counts of what the crash and fault tests went through, and directories in memory."""
-from __future__ import annotations
-
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,6 +1,4 @@
 """A power loss after every file operation of archiving and log GC: no acknowledged entry is lost to both."""
-from __future__ import annotations
-
 import os
 
 import pytest

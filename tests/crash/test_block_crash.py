@@ -1,6 +1,4 @@
 """A crash behind every file call of scripted runs over a block store: blocks are whole or are not, durable ones are."""
-from __future__ import annotations
-
 import os
 import shutil
 from pathlib import Path

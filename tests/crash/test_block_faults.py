@@ -1,6 +1,4 @@
 """Each file call of a run over a block store fails once: errors are typed, nothing durable is lost, or leaks."""
-from __future__ import annotations
-
 import contextlib
 import errno
 import gc

@@ -1,6 +1,4 @@
 """No fault makes a keystream encrypt two plaintexts, and a key rotation survives a power loss after each file call."""
-from __future__ import annotations
-
 import contextlib
 import errno
 import itertools

@@ -1,6 +1,4 @@
 """A log on ext4, on a loop device that really refuses a write."""
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import gc

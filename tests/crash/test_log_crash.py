@@ -1,6 +1,4 @@
 """A crash behind every file call of scripted runs: what was acknowledged is there, and only what was appended."""
-from __future__ import annotations
-
 import itertools
 import os
 import random

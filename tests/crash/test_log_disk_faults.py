@@ -1,6 +1,4 @@
 """One fault in a stored file, or one failed sync whose pages are evicted: no acknowledged entry is lost silently."""
-from __future__ import annotations
-
 import contextlib
 import errno
 import itertools

@@ -1,6 +1,4 @@
 """Every file call of a scripted run fails once: what is acknowledged is there, what failed is told, nothing hangs."""
-from __future__ import annotations
-
 import asyncio
 import errno
 import functools

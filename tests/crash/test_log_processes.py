@@ -1,7 +1,5 @@
 """What other processes see and do: SIGKILL, the order of system calls, forks, second openers; and directories that are
 not as they should be."""
-from __future__ import annotations
-
 import os
 import random
 import re

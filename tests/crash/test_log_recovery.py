@@ -1,6 +1,4 @@
 """What opening makes of tails and corruption: cut only what a crash can leave, refuse the rest, change nothing."""
-from __future__ import annotations
-
 import os
 import shutil
 from pathlib import Path

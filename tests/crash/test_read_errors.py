@@ -1,6 +1,4 @@
 """Each file that a log or a tablet opens or lists in Python fails once: the error is typed, and the store reopens."""
-from __future__ import annotations
-
 import builtins
 import errno
 import io

@@ -1,6 +1,4 @@
 """A power cut behind each file call of a tablet server that creates, tombstones or deletes a replica."""
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path

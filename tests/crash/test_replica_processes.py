@@ -1,6 +1,4 @@
 """Replicas as processes over loopback: killed, stopped and started again, nothing that was acknowledged is lost."""
-from __future__ import annotations
-
 import asyncio
 import signal
 from pathlib import Path

@@ -3,8 +3,6 @@
 Its leader then sends again what the log has lost. It must end with the rows and the responses of a replica without a
 cut.
 """
-from __future__ import annotations
-
 import random
 from contextlib import closing
 from dataclasses import replace

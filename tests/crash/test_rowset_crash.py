@@ -2,8 +2,6 @@
 
 Also calls that fail: a flush or compaction for which there is no space leaves all as it was, and the next one works.
 """
-from __future__ import annotations
-
 import contextlib
 import errno
 import random

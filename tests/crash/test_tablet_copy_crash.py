@@ -3,8 +3,6 @@ and the next attempt makes it whole.
 
 Every call is cut behind at full effort (effort.py).
 """
-from __future__ import annotations
-
 import errno
 from pathlib import Path
 from typing import TYPE_CHECKING

@@ -3,8 +3,6 @@ session's flush returned for is there, once, and the tablet goes on. And steps w
 
 Every call is cut behind at full effort (effort.py).
 """
-from __future__ import annotations
-
 import errno
 import random
 import shutil

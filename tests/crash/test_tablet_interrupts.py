@@ -4,8 +4,6 @@ Calls of signal handlers and finalizers from there finish, or are refused.
 Some lines of each call by default. KUDU_STORAGE_INTERRUPTS=200 takes as many, "all" every line; KUDU_STORAGE_SEED=2
 others.
 """
-from __future__ import annotations
-
 import contextlib
 import faulthandler
 import os

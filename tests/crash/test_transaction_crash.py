@@ -1,6 +1,4 @@
 """Transactions and increments under power failures, a full disk, Ctrl-C, forks and killed processes."""
-from __future__ import annotations
-
 import contextlib
 import errno
 import functools

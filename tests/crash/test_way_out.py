@@ -2,8 +2,6 @@
 
 The faults come from the table of files, so a new kind of file is covered without a new test.
 """
-from __future__ import annotations
-
 import itertools
 import re
 import shlex

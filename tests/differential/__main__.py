@@ -1,6 +1,4 @@
 """Compare a cluster of ours with one of Apache Kudu, seed by seed. Exits with 1 if they differ in an unknown way."""
-from __future__ import annotations
-
 import argparse
 import signal
 import sys

@@ -1,6 +1,4 @@
 """Sends requests to both clusters until their outcomes differ, and shortens the requests that led there."""
-from __future__ import annotations
-
 import contextlib
 import itertools
 import time

@@ -1,6 +1,4 @@
 """Draws requests from a seed. It looks at what real Kudu has made of the earlier ones, and predicts no outcome."""
-from __future__ import annotations
-
 import random
 from collections import defaultdict
 from collections.abc import Iterator

@@ -1,6 +1,4 @@
 """Recognizes the differences that docs/differences.md lists. Any other difference is a bug."""
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 

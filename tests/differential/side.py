@@ -3,8 +3,6 @@
 A request is plain data, so any subsequence of a run can be replayed. It refers to an open table, a timestamp or scan
 tokens by a label that an earlier request gave them. An open table keeps its schema, and so becomes stale.
 """
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import operator

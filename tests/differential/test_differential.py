@@ -1,6 +1,4 @@
 """A few seeds of the comparison with real Kudu, and tests of the comparison itself."""
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from pathlib import Path

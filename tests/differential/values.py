@@ -1,6 +1,4 @@
 """Draws columns and their values. A few values per type make keys collide and predicates match."""
-from __future__ import annotations
-
 import datetime
 import random
 from decimal import Decimal

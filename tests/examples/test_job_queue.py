@@ -1,6 +1,4 @@
 """examples/job_queue.py under gunicorn, with kills, reloads and time limits. No lease may be granted twice."""
-from __future__ import annotations
-
 import contextlib
 import itertools
 import os

@@ -1,6 +1,4 @@
 """examples/lasting_counter.py is killed and loses its directory again and again, with a real S3 server."""
-from __future__ import annotations
-
 import random
 import shutil
 import subprocess

@@ -2,8 +2,6 @@
 
 To the checker, a lock is a register that holds its owner's number, and acquiring and releasing are compare-and-swaps.
 """
-from __future__ import annotations
-
 import json
 import random
 import runpy

@@ -2,8 +2,6 @@
 
 A sample that was written twice would be rejected as a duplicate, so the clients would get a 409.
 """
-from __future__ import annotations
-
 import contextlib
 import itertools
 import json

@@ -1,6 +1,4 @@
 """examples/node_failover.py, as a new user runs it."""
-from __future__ import annotations
-
 import os
 import re
 import subprocess

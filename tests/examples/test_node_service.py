@@ -2,8 +2,6 @@
 
 Clients contend for a few keys, and also write keys of their own that nobody overwrites. Porcupine checks the history.
 """
-from __future__ import annotations
-
 import contextlib
 import itertools
 import json

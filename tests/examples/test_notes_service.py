@@ -1,6 +1,4 @@
 """examples/notes_service.py under uvicorn, on a tablet and, with one line changed, on a cluster."""
-from __future__ import annotations
-
 import contextlib
 import json
 import re

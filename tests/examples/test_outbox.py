@@ -1,6 +1,4 @@
 """examples/outbox.py under gunicorn, with load, reloads and SIGKILL. Each acknowledged message must arrive once."""
-from __future__ import annotations
-
 import contextlib
 import itertools
 import os

@@ -1,6 +1,4 @@
 """examples/replicated_sqlite.py as processes, which are operated as docs/replica_operations.md says."""
-from __future__ import annotations
-
 import contextlib
 import json
 import re

@@ -3,8 +3,6 @@
 A reader responds with values or with an error of the tree; anything else, and any access outside of its memory, is a
 bug (.ci/sanitize runs this on instrumented code).
 """
-from __future__ import annotations
-
 import random
 import struct
 from contextlib import suppress

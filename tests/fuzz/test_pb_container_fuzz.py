@@ -3,8 +3,6 @@
 Then files whose checksums are right and whose contents are not: those get past the checksums, so it is the parsers'
 turn to refuse them.
 """
-from __future__ import annotations
-
 import io
 import random
 from collections.abc import Iterator

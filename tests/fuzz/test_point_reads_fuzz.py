@@ -3,8 +3,6 @@
 Each responds, or raises an error of the tree; anything else, and any access outside of its memory, is a bug
 (.ci/sanitize runs this on instrumented code).
 """
-from __future__ import annotations
-
 import random
 import shutil
 import struct

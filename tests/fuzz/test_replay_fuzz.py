@@ -1,6 +1,4 @@
 """Replicas with flipped bits and cut files: replay ends with a report, and shows no row that the replica never had."""
-from __future__ import annotations
-
 import json
 import random
 from pathlib import Path

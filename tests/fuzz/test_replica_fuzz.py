@@ -2,8 +2,6 @@
 
 Each flip is undone before the next one. KUDU_STORAGE_SEED says which bits.
 """
-from __future__ import annotations
-
 import os
 import random
 from collections import Counter

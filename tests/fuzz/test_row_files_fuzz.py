@@ -1,6 +1,4 @@
 """Any text is read as Python's own readers read it, or refused, in whatever pieces it comes."""
-from __future__ import annotations
-
 import csv
 import io
 import json

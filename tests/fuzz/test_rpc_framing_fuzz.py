@@ -1,6 +1,4 @@
 """Frames from anyone: whatever the bytes and however they are cut, the outcome is frames or a BadFrame."""
-from __future__ import annotations
-
 import contextlib
 import struct
 from collections.abc import Callable, Sequence

@@ -1,6 +1,4 @@
 """Servers, certificates and tokens of any shape: refused by name, and nothing secret leaves for them."""
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import random

@@ -4,8 +4,6 @@ Always: what is returned is a prefix of the true batches; the offset named is wh
 never ends quietly before its end; a byte-by-byte comparison with the specification on a sample. Behind an
 entry's header the usual effort flips one bit of each byte.
 """
-from __future__ import annotations
-
 import os
 import random
 from contextlib import suppress

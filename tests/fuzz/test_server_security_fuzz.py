@@ -2,8 +2,6 @@
 
 The corruption is seeded; keys and handshakes are random by nature.
 """
-from __future__ import annotations
-
 import random
 from collections import Counter
 

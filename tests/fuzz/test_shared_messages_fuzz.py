@@ -1,6 +1,4 @@
 """Corrupt messages on a shared directory's socket end at most their own connection."""
-from __future__ import annotations
-
 import collections
 import contextlib
 import os

@@ -5,8 +5,6 @@ to the commands. What the rows must be is known from the tablet's own writes.
 
 At full effort (effort.py) a bit of each byte is flipped; KUDU_STORAGE_SEED says which.
 """
-from __future__ import annotations
-
 import contextlib
 import itertools
 import os

@@ -1,6 +1,4 @@
 """Bytes from anyone, where the two sides of a copy expect each other: refused, and nothing is left that counts."""
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Callable, Iterator

@@ -1,6 +1,4 @@
 """Bytes from anyone, where replicas' messages are expected: the outcome is a message or a BadFrame, nothing else."""
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import random

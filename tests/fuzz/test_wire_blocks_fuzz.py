@@ -1,6 +1,4 @@
 """Responses to scans from anyone: corrupt sidecars become a block of the right shape or a CorruptionError."""
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from typing import Any

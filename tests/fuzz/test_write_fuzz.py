@@ -1,6 +1,4 @@
 """Corrupt write requests: each is refused, or logged so that protobuf parses it and a replay gives the same rows."""
-from __future__ import annotations
-
 import random
 
 import pytest

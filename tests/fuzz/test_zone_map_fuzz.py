@@ -1,6 +1,4 @@
 """Corrupt zone maps: a flipped bit is an error and never a wrong result, and no bytes make a scan leave its memory."""
-from __future__ import annotations
-
 import random
 import struct
 from contextlib import suppress

@@ -1,6 +1,4 @@
 """Data directories that real servers left, against what the real tool says of their blocks."""
-from __future__ import annotations
-
 import hashlib
 import json
 import shutil

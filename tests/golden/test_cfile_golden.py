@@ -1,7 +1,5 @@
 """Column files of real Kudu: read as the real tool reads them, written again byte for byte, and refused when
 corrupt."""
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import json

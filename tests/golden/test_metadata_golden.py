@@ -1,6 +1,4 @@
 """Metadata files of real servers: what `pbc dump` prints for them, and what is read from them."""
-from __future__ import annotations
-
 import io
 import json
 from pathlib import Path

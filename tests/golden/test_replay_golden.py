@@ -1,6 +1,4 @@
 """Replay of logs that real servers wrote gives the rows, operations and checksums that those servers had."""
-from __future__ import annotations
-
 import itertools
 import json
 

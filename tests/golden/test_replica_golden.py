@@ -1,6 +1,4 @@
 """Whole replicas of stopped real servers: rows, counts and checksums are what the servers told, at each snapshot."""
-from __future__ import annotations
-
 from collections import Counter
 from pathlib import Path
 

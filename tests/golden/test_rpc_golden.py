@@ -1,6 +1,4 @@
 """Bytes of the real tool and a real server: our parser reads them, our encoder gives the same, our machines fit in."""
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,6 +1,4 @@
 """Segments that real servers wrote: the small ones of the repository, and all stored replicas where there are any."""
-from __future__ import annotations
-
 import json
 from collections import Counter
 from collections.abc import Iterator

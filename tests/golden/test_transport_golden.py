@@ -1,6 +1,4 @@
 """Calls between real replicas: ours read what they say, and what ours would say in their place are the same bytes."""
-from __future__ import annotations
-
 import json
 from collections import Counter
 from dataclasses import replace

@@ -2,8 +2,6 @@
 
 The stored texts were made by `kudu wal dump -print_entries=MODE -truncate_data=0` of Kudu 1.18.1.
 """
-from __future__ import annotations
-
 import gzip
 import io
 import json

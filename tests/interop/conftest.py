@@ -1,6 +1,4 @@
 """Fixtures for tests that compare with the real Kudu. They skip, with the reason, where it is not installed."""
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

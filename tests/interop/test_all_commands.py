@@ -1,6 +1,4 @@
 """Each command of the real tool is either one of ours, or says why it is left out."""
-from __future__ import annotations
-
 import re
 from xml.etree import ElementTree
 

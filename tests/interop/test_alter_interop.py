@@ -1,6 +1,4 @@
 """Schema changes of ours, as the real server sees them: in the log, in the superblock, in files of several layouts."""
-from __future__ import annotations
-
 import random
 from pathlib import Path
 

@@ -1,6 +1,4 @@
 """Block stores and file systems of ours under the real `kudu fs` and a real tablet server, and theirs under ours."""
-from __future__ import annotations
-
 import json
 import subprocess
 from collections.abc import Sequence

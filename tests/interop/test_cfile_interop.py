@@ -1,6 +1,4 @@
 """Column files that we write, in a log block manager's container, read by the real `kudu fs dump cfile`."""
-from __future__ import annotations
-
 import random
 import shutil
 from datetime import UTC, date, datetime

@@ -1,6 +1,4 @@
 """The client with a real cluster: each type there and back, tables that change under it, and its errors."""
-from __future__ import annotations
-
 import datetime
 import math
 import threading

@@ -1,6 +1,4 @@
 """A client beside a real cluster whose leaders are killed, stopped and asked to step down while it writes and reads."""
-from __future__ import annotations
-
 import itertools
 import random
 import signal

@@ -1,6 +1,4 @@
 """Frames into a real cluster: in their order, from wherever they come."""
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Iterator

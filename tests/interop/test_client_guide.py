@@ -1,6 +1,4 @@
 """What docs/quickstart.md and docs/client.md tell people to type, on a real cluster."""
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,6 +1,4 @@
 """The client with a cluster that encrypts everything and wants to know who calls."""
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 

@@ -1,6 +1,4 @@
 """Sessions with a real cluster: each operation is written once, in order, or its error is told."""
-from __future__ import annotations
-
 import asyncio
 import gc
 import os

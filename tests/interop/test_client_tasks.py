@@ -1,6 +1,4 @@
 """The client for asyncio with a real cluster: rows of many tasks, and what cancelling and closing do to them."""
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 

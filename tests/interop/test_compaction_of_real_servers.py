@@ -2,8 +2,6 @@
 
 Works on a copy of the stored directory of a stopped server. All changes below these snapshots had been flushed.
 """
-from __future__ import annotations
-
 import json
 import shutil
 import subprocess

@@ -1,6 +1,4 @@
 """`local_replica compare` on the directories of a real cluster whose servers were killed."""
-from __future__ import annotations
-
 from pathlib import Path
 
 from support.real_kudu import oracle

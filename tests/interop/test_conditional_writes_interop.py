@@ -1,6 +1,4 @@
 """Conditional writes and version columns beside Kudu's servers and clients."""
-from __future__ import annotations
-
 import contextlib
 
 import pytest

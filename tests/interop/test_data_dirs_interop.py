@@ -1,6 +1,4 @@
 """Tablets whose blocks lie in several data directories: ours in a real server's hands, and a real server's in ours."""
-from __future__ import annotations
-
 import random
 import re
 import shutil

@@ -3,8 +3,6 @@
 Reads the stored directory of a stopped server. All changes below these snapshots had been flushed, so neither memory
 nor the log is needed.
 """
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,6 +1,4 @@
 """Real Kudu on the backup of an embedded tablet, and the backup of a real server that is running."""
-from __future__ import annotations
-
 import random
 import re
 from pathlib import Path

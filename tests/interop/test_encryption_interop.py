@@ -1,6 +1,4 @@
 """Kudu's servers and ours take over each other's encrypted directories, and copy tablets from each other."""
-from __future__ import annotations
-
 import errno
 from collections.abc import Iterator
 from pathlib import Path

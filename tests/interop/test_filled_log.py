@@ -1,6 +1,4 @@
 """A real server starts on a log that `wal repair` has filled from another real server's."""
-from __future__ import annotations
-
 import os
 import shutil
 from pathlib import Path

@@ -1,6 +1,4 @@
 """Our servers' flags, compared with the definitions that the real servers print for --helpxml."""
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Sequence
 from pathlib import Path

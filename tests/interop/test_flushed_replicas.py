@@ -1,6 +1,4 @@
 """Replicas with flushed stores, logs collected behind them and schemas changed over them, from the recordings."""
-from __future__ import annotations
-
 import json
 from collections import defaultdict
 from pathlib import Path

@@ -1,6 +1,4 @@
 """The real tool does the same when it is forked as when it is started."""
-from __future__ import annotations
-
 import os
 import select
 import subprocess

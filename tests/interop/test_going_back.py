@@ -1,6 +1,4 @@
 """A directory goes from this build to Kudu, which knows no log manifest, and back."""
-from __future__ import annotations
-
 from pathlib import Path
 
 from support.real_kudu import oracle

@@ -1,7 +1,5 @@
 """One history, held by us and by a real server: whoever flushes it and folds its updates into base data, every
 snapshot of it reads the same on both sides."""
-from __future__ import annotations
-
 import random
 import shutil
 from pathlib import Path

@@ -1,6 +1,4 @@
 """Kudu's Java client under a real master, with only our tablet servers. JavaClient.java compares the rows."""
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

@@ -1,6 +1,4 @@
 """Our client in a real cluster that knows its users by Kerberos, with a real KDC on the loopback."""
-from __future__ import annotations
-
 import asyncio
 import os
 import socket

@@ -1,6 +1,4 @@
 """get_range() on the tables of our cluster and of Kudu's, with partitions that are not in key order."""
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from itertools import count

@@ -1,6 +1,4 @@
 """`kudu-storage cluster ksck` beside the real tool, on clusters that are well and on those that are not."""
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable, Iterator

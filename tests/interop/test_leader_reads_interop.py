@@ -1,6 +1,4 @@
 """Readers on Kudu's servers, which cannot say whether they lead."""
-from __future__ import annotations
-
 import math
 import time
 

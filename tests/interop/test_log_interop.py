@@ -1,6 +1,4 @@
 """What our log writes, opened by the real tool; and a real tablet server on a replica made by this package alone."""
-from __future__ import annotations
-
 import random
 import re
 import struct

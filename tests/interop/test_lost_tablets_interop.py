@@ -1,6 +1,4 @@
 """Kudu's master tells why a tablet is gone, and opens a catalog in which a rebuild has left a tablet out."""
-from __future__ import annotations
-
 import re
 import shutil
 

@@ -1,6 +1,4 @@
 """Our masters under the real tool, beside real masters, and in their directories."""
-from __future__ import annotations
-
 import contextlib
 import itertools
 import json

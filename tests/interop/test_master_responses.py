@@ -1,6 +1,4 @@
 """Our master and a real one get the same requests, and give the same codes, words, schemas and partitions."""
-from __future__ import annotations
-
 import contextlib
 import random
 import re

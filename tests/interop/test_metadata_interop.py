@@ -1,6 +1,4 @@
 """Containers that we write, read by the real `kudu`; and what we print for a stopped server against what it prints."""
-from __future__ import annotations
-
 import io
 import json
 import random

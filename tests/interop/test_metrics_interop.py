@@ -1,6 +1,4 @@
 """After the same workload, the metrics under Kudu's names say what those of real servers say."""
-from __future__ import annotations
-
 import json
 import re
 import urllib.request

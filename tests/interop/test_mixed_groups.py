@@ -1,6 +1,4 @@
 """Tablets whose replicas are on real servers and on ours, under a real master and moved about by the real tool."""
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from typing import Any

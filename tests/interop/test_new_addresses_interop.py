@@ -1,6 +1,4 @@
 """A tablet server of ours that returns at another address, beside Kudu's servers."""
-from __future__ import annotations
-
 from pathlib import Path
 
 from support.ports import reserve_address

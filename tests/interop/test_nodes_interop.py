@@ -1,6 +1,4 @@
 """Kudu's own tool and Java client on a group of nodes without TLS."""
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,6 +1,4 @@
 """The oracle itself works: Kudu's tool runs, a small cluster lives and dies, a server opens a stored replica."""
-from __future__ import annotations
-
 import json
 import os
 from pathlib import Path

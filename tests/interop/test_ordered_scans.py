@@ -1,6 +1,4 @@
 """ordered() returns a cluster's whole table in key order, from our servers and from Kudu's."""
-from __future__ import annotations
-
 import asyncio
 import random
 from itertools import count, islice

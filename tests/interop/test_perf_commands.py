@@ -1,6 +1,4 @@
 """`kudu-storage perf ...` beside the real tool: the same rows, and the same words around other times."""
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

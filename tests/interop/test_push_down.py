@@ -1,6 +1,4 @@
 """With push-down, each engine gets the same result as on the same rows in memory: from a tablet, and from servers."""
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Iterator
 from typing import Any

@@ -1,6 +1,4 @@
 """Tablet.open(read_only=True) on replicas whose real servers run, write, flush and compact."""
-from __future__ import annotations
-
 import threading
 import time
 from pathlib import Path

@@ -1,6 +1,4 @@
 """Replicas that `replay --rebuild` wrote, started by a real tablet server: the same rows, and it goes on from there."""
-from __future__ import annotations
-
 import random
 import shutil
 import subprocess

@@ -1,6 +1,4 @@
 """Rebuilds of an archived tablet that a real server has written in between, which rewrites its log when it starts."""
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

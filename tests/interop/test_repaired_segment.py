@@ -1,6 +1,4 @@
 """The real tool reads what `wal repair` leaves."""
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

@@ -1,6 +1,4 @@
 """What replicas write is Kudu's: the real `kudu` tool prints their logs, their metadata and the instance file."""
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -1,6 +1,4 @@
 """Dumps of rowsets and column files are those of the real tool, byte for byte."""
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

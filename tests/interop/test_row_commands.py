@@ -1,6 +1,4 @@
 """`table scan`, `export` and whatever else moves rows: beside the real tool on one cluster."""
-from __future__ import annotations
-
 import datetime
 import io
 import json

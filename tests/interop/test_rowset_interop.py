@@ -1,6 +1,4 @@
 """Rowsets that we flushed and compacted, opened by the real tools and served by a real server at several snapshots."""
-from __future__ import annotations
-
 import json
 import random
 import re

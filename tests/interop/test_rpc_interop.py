@@ -1,6 +1,4 @@
 """Our RPC client against the real servers, and the real `kudu` tool against our RPC server."""
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator
 from pathlib import Path

@@ -1,6 +1,4 @@
 """Our client against real servers that encrypt, want tokens or JWTs, and refuse what is none."""
-from __future__ import annotations
-
 import asyncio
 import base64
 import json

@@ -1,6 +1,4 @@
 """Responses to scans: the sidecars of a real tablet server on a replica of ours, and ours, byte for byte."""
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from pathlib import Path

@@ -1,6 +1,4 @@
 """The same requests, good and bad, to a real tablet server and to our scan service, on copies of one replica."""
-from __future__ import annotations
-
 import asyncio
 import random
 from collections import Counter

@@ -1,6 +1,4 @@
 """Scan tokens cross over to Kudu's Java client and back."""
-from __future__ import annotations
-
 import base64
 import re
 from pathlib import Path

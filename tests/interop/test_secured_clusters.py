@@ -1,6 +1,4 @@
 """Clusters that require Kerberos, encryption and tables' tokens, of our servers and real ones, with a real KDC."""
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

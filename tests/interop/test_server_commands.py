@@ -1,6 +1,4 @@
 """`kudu-storage tserver ...` and `master ...` beside the real tool."""
-from __future__ import annotations
-
 import json
 import re
 import time

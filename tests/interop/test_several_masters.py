@@ -1,6 +1,4 @@
 """Clusters with three masters: any of them may be asked, one leads, and leaders die."""
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 

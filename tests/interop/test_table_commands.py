@@ -1,6 +1,4 @@
 """`kudu-storage table ...` beside the real tool: the same arguments to both, on one cluster."""
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 

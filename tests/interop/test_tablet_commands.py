@@ -1,6 +1,4 @@
 """`kudu-storage tablet ...` beside the real tool, on tablets whose replicas move about."""
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 

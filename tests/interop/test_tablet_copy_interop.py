@@ -1,6 +1,4 @@
 """Copies between this package and real servers: the same rows and the same checksum, whoever is the source."""
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager

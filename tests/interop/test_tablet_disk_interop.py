@@ -1,7 +1,5 @@
 """Tablets of this package that were flushed and compacted, in the hands of the real tools and a real tablet server; and
 flushed tablets of a real one, gone on with here."""
-from __future__ import annotations
-
 import random
 import re
 import shutil

@@ -1,6 +1,4 @@
 """Tablets of this package opened by a real tablet server, tablets of a real one opened here, and both taking turns."""
-from __future__ import annotations
-
 import random
 import shutil
 from pathlib import Path

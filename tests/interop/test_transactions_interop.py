@@ -1,6 +1,4 @@
 """The files of a Kudu server that ran multi-row transactions give the rows that the server gave."""
-from __future__ import annotations
-
 import contextlib
 import shutil
 import subprocess

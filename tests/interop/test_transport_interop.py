@@ -1,6 +1,4 @@
 """Our transport among real replicas, and the real `kudu` tool with our replicas."""
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from dataclasses import replace

@@ -1,6 +1,4 @@
 """Our tablet server under a real master, beside two real ones, driven by the real tool. All tests share one cluster."""
-from __future__ import annotations
-
 import asyncio
 import errno
 import json

@@ -1,6 +1,4 @@
 """Segments that our specification writes, read by the real `kudu wal dump`; and our dump against it."""
-from __future__ import annotations
-
 import io
 import random
 from dataclasses import replace

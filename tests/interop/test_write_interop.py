@@ -1,6 +1,4 @@
 """Writes, good and bad, to a real tablet server and to ours: the same responses, and replicas that agree."""
-from __future__ import annotations
-
 import contextlib
 import random
 import secrets

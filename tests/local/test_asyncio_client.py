@@ -1,6 +1,4 @@
 """The asyncio client does what the synchronous one does."""
-from __future__ import annotations
-
 import pickle
 from collections.abc import Iterator
 

@@ -1,6 +1,4 @@
 """`table backup` and `table restore`: a restored table equals the original, and nothing incomplete passes."""
-from __future__ import annotations
-
 import asyncio
 import datetime
 import errno

@@ -1,6 +1,4 @@
 """Backups in a real S3 server: wherever an upload or a deletion ends, what is visible can be restored."""
-from __future__ import annotations
-
 import itertools
 import random
 import signal

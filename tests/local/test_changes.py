@@ -1,6 +1,4 @@
 """The change stream of a cluster's table: DDL at the worst moments, consumers that are killed, and wakeups."""
-from __future__ import annotations
-
 import asyncio
 import datetime
 import itertools

@@ -1,6 +1,4 @@
 """A client through the events of an ordinary program: close(), exit, forks, signals, patched globals, old age."""
-from __future__ import annotations
-
 import asyncio
 import itertools
 import os

@@ -1,6 +1,4 @@
 """Closing writes no failed session's operations over rows that were written after them."""
-from __future__ import annotations
-
 import contextlib
 import itertools
 from concurrent.futures import ThreadPoolExecutor

@@ -1,6 +1,4 @@
 """`up` and `quickstart` as people run them, and that no process and no file outlives them."""
-from __future__ import annotations
-
 import contextlib
 import os
 import re

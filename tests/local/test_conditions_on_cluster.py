@@ -1,6 +1,4 @@
 """Conditional writes, increments, atomic batches and version columns through both clients."""
-from __future__ import annotations
-
 import asyncio
 import random
 from types import SimpleNamespace

@@ -1,6 +1,4 @@
 """`test mini_cluster`. Upstream's own harnesses drive it in tests/upstream."""
-from __future__ import annotations
-
 import contextlib
 import io
 import json

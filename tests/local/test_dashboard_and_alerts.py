@@ -1,6 +1,4 @@
 """The shipped alert rules and dashboard, with promtool and with a Prometheus that scrapes a cluster."""
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,6 +1,4 @@
 """How copies, comparisons and restores end when the user lacks a privilege."""
-from __future__ import annotations
-
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest

@@ -1,6 +1,4 @@
 """Lookups and small writes whose first attempt is sent without a task."""
-from __future__ import annotations
-
 import asyncio
 import signal
 import threading

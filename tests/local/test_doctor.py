@@ -1,6 +1,4 @@
 """`cluster doctor` on broken clusters: the commands that it prints, run as printed, make them healthy."""
-from __future__ import annotations
-
 import asyncio
 
 import pytest

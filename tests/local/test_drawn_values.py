@@ -1,6 +1,4 @@
 """On every path of every table, a value is refused or keeps its meaning for all readers, and no other row changes."""
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import inspect

@@ -1,6 +1,4 @@
 """What a LocalCluster does to its servers is what it says, with our servers and with real ones."""
-from __future__ import annotations
-
 import asyncio
 import os
 import random

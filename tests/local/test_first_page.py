@@ -1,6 +1,4 @@
 """The first page over real tablet servers and in a browser, and the routes for scripts beside a real server's."""
-from __future__ import annotations
-
 import json
 import re
 import shutil

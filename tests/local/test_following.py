@@ -1,6 +1,4 @@
 """`table copy --follow`: the target comes to equal the source, wherever a run ends."""
-from __future__ import annotations
-
 import itertools
 import os
 import pty

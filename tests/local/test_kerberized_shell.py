@@ -1,6 +1,4 @@
 """`test mini_cluster` with Kerberos: the realm, users and requests that Kudu's test harnesses expect."""
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,6 +1,4 @@
 """Scans while the replica that a client would read is cut off from the others and lacks acknowledged rows."""
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from typing import Any, NamedTuple

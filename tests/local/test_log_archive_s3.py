@@ -1,6 +1,4 @@
 """An archive of log segments in a real S3 server."""
-from __future__ import annotations
-
 import itertools
 import os
 import select

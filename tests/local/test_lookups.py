@@ -1,6 +1,4 @@
 """get() and get_many() on a cluster, with our servers and with Kudu's."""
-from __future__ import annotations
-
 import asyncio
 import datetime
 import random

@@ -1,6 +1,4 @@
 """`master add`, `master remove` and `master set_flag_for_all`, with masters that are real processes."""
-from __future__ import annotations
-
 import os
 import shlex
 import subprocess

@@ -1,6 +1,4 @@
 """A tablet server's process stays within its memory limit, and its memory page explains its size."""
-from __future__ import annotations
-
 import json
 import re
 from concurrent.futures import ThreadPoolExecutor

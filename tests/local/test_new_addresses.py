@@ -1,6 +1,4 @@
 """Tablet servers that return at other addresses, as real processes."""
-from __future__ import annotations
-
 import shutil
 import subprocess
 import sys

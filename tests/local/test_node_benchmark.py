@@ -1,6 +1,4 @@
 """The benchmark of nodes runs. Its figures are not judged."""
-from __future__ import annotations
-
 import os
 import re
 import subprocess

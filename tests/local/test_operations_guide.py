@@ -3,8 +3,6 @@
 Bash runs each ```sh block, and hands its calls of `kudu-storage` and `systemctl` to this process. The ```console block
 installs software and is not run.
 """
-from __future__ import annotations
-
 import configparser
 import os
 import re

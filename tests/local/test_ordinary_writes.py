@@ -1,6 +1,4 @@
 """Frames, imports and copies that a cluster takes: non-unique keys, large cells, any bytes as text; and the dry run."""
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from pathlib import Path

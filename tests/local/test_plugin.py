@@ -1,6 +1,4 @@
 """The pytest plugin, in runs of pytest on other projects' tests."""
-from __future__ import annotations
-
 import os
 import re
 import subprocess

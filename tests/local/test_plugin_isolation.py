@@ -1,6 +1,4 @@
 """What one test does to the fixtures' cluster and tables does not reach the next test."""
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -1,6 +1,4 @@
 """One suite for the scanners and sessions of an embedded tablet and of a cluster. It uses only their protocols."""
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from decimal import Decimal

@@ -1,6 +1,4 @@
 """Range policies beside Kudu's servers."""
-from __future__ import annotations
-
 import pytest
 from support.commands import succeeds
 from support.real_kudu.oracle import require_kudu

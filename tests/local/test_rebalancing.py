@@ -1,6 +1,4 @@
 """`cluster rebalance`, `tserver decommission`, maintenance mode and the master's rebalancer, on running clusters."""
-from __future__ import annotations
-
 import json
 import re
 import signal

@@ -1,6 +1,4 @@
 """The scripted tests of the repair commands on real Kudu, and our commands beside its tool."""
-from __future__ import annotations
-
 import pytest
 from sim.cluster.scripted.test_repair import (  # noqa: F401
     UNKNOWN,

@@ -1,6 +1,4 @@
 """Creating, dropping, recalling and altering a table when the first attempt's outcome is unknown."""
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Any
 

@@ -1,6 +1,4 @@
 """A service that follows docs/recovery.md with a real S3 server, and with keys that are limited to one prefix."""
-from __future__ import annotations
-
 import json
 import os
 import re

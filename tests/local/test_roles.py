@@ -1,6 +1,4 @@
 """Tries each row of support/servers/roles.txt as each role, on a cluster with a policy."""
-from __future__ import annotations
-
 import base64
 import operator
 import re

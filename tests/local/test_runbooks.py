@@ -1,6 +1,4 @@
 """The scripted runbooks on real Kudu, and a few also on real processes of ours."""
-from __future__ import annotations
-
 import pytest
 from sim.cluster.scripted import test_runbooks as scripted
 from sim.cluster.scripted.test_runbooks import (  # noqa: F401

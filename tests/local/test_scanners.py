@@ -1,6 +1,4 @@
 """A cluster's scanners in ordinary programs: read twice, read in parts, paused, dropped, sent to other processes."""
-from __future__ import annotations
-
 import asyncio
 import copy
 import pickle

@@ -1,6 +1,4 @@
 """The commands that change a cluster, on one that requires Kerberos: refused to a user, and run by an administrator."""
-from __future__ import annotations
-
 import pytest
 from support.commands import refusal, run_ours, succeeds
 from support.real_kudu.oracle import require_kudu

@@ -1,6 +1,4 @@
 """SQL on a cluster's tables, and what the query engines ask of the servers."""
-from __future__ import annotations
-
 import datetime
 import gc
 import os

@@ -1,6 +1,4 @@
 """SQL that writes to a cluster's tables, with both clients."""
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

@@ -1,6 +1,4 @@
 """The commands that set a property of a table or a column, and `tserver set_flag_for_all`, on running clusters."""
-from __future__ import annotations
-
 import json
 import shlex
 from concurrent.futures import ThreadPoolExecutor

@@ -1,6 +1,4 @@
 """Tables that are partitioned in ways that masters accept and few users choose."""
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,6 +1,4 @@
 """All writes of a table object take effect in the order of their calls, unless they were given up."""
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import contextvars

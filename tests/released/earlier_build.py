@@ -1,6 +1,4 @@
 """The build of the previous release, which tests run beside this one. `.ci/build-release` makes it."""
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

@@ -1,6 +1,4 @@
 """The names of the last release still hold, and what each release has stored opens intact (README.md)."""
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

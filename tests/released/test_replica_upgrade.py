@@ -1,6 +1,4 @@
 """A group of RaftReplicas serves errors and reads while its members move between the previous release and this."""
-from __future__ import annotations
-
 import contextlib
 import os
 import shutil

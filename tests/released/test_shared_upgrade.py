@@ -1,6 +1,4 @@
 """Processes of the previous release and of this one do not share a log or a tablet, and take over each other's."""
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -3,8 +3,6 @@
 Effects must be equal at each step, so a seed has the same history with and without the fast path. States must be equal
 whenever the fast path closes, and periodically while it stays open.
 """
-from __future__ import annotations
-
 from operator import attrgetter
 from typing import Any
 

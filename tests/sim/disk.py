@@ -3,8 +3,6 @@
 The log is a sequence of records, as Kudu's is: an operation voids all before it with its index or a higher one, and a
 truncation leaves no record of its own. A crash keeps what was synced and any number of the records behind it.
 """
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from random import Random

@@ -2,8 +2,6 @@
 
 The result does not depend on how many processes there are, nor on who took what: a seed is a run of its own.
 """
-from __future__ import annotations
-
 import itertools
 import logging
 import multiprocessing

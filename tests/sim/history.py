@@ -5,8 +5,6 @@ replicas. The order of the results is the only order that a history of such a co
 to see that no operation that ended before another began comes after it, that no result is given twice, and that the
 additions without a response suffice, and began early enough, to explain the gaps.
 """
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 

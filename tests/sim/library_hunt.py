@@ -5,8 +5,6 @@
 A simulation first runs with all bugs that are still hidden, and they are halved for a case that fails. A bug counts as
 found if it fails by itself a case that the real product passes. KUDU_STORAGE_EFFORT scales the simulations.
 """
-from __future__ import annotations
-
 import argparse
 import functools
 import os

@@ -5,8 +5,6 @@
 Each mutation (mutations.py) replaces text in one file of a copy of the packages, and a native module is rebuilt there.
 raft-mutations.md is this script's output.
 """
-from __future__ import annotations
-
 import argparse
 import json
 import os

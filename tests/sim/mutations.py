@@ -5,8 +5,6 @@ finds the bug unaided: "core", "fast_path" (the core's, run both ways) or "stack
 no simulator can see, has `tests` or a transcript instead.
 """
 # ruff: noqa: E501
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 

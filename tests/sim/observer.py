@@ -3,8 +3,6 @@
 What can be decided when it happens is decided then, from the disks and messages themselves: the core's own bookkeeping
 is not believed. AssertionError names the relation that does not hold.
 """
-from __future__ import annotations
-
 from bisect import bisect_left
 from typing import Any
 

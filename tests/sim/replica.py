@@ -1,6 +1,4 @@
 """A model of the driver: performs the core's effects, in order, over the ports. One object is one life of a process."""
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

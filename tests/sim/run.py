@@ -6,8 +6,6 @@
     python -m sim.run --seed 7 --shrink         what of it is needed for the violation, told line by line
     python -m sim.run --single-faults 50        elections that one fault in a group at rest takes
 """
-from __future__ import annotations
-
 import argparse
 import logging
 import signal

@@ -3,8 +3,6 @@
 Delta debugging over what a Plan can leave out. A run without a fault is another run from there on, so that what is left
 is a cause, and not always the smallest one.
 """
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 

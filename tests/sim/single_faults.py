@@ -1,6 +1,4 @@
 """One fault at a time, in a group that is at rest: how many elections it takes until the group is at rest again."""
-from __future__ import annotations
-
 import multiprocessing
 from collections import Counter
 from concurrent.futures import ProcessPoolExecutor

@@ -5,8 +5,6 @@ Time is an event loop's that jumps to its next timer. A disk is a RecordingDisk 
 in the log's queue until the simulated disk is at work, and a crash leaves what a real one may leave of the calls so far
 (crash_disk.py). The observer holds everything against R1 to R17, clients' calls are checked for linearizability.
 """
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import errno

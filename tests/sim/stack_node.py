@@ -3,8 +3,6 @@
 Beside each log runs the model of the other simulator (disk.py): what is durable is known twice, and after a crash the
 log must be one that the model allows.
 """
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import shutil

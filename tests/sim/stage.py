@@ -3,8 +3,6 @@ so.
 
 One line is one command or one expectation; tests/scenarios/README.md lists them. AssertionError carries the line.
 """
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from dataclasses import replace

@@ -3,8 +3,6 @@
 In half of the seeds some machines show themselves as Kudu's do: they tell no floor and never rest. What they are sent
 is held against what a real server needs. Beside them safe time is as good as the clocks only, so R15 is not checked.
 """
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from random import Random

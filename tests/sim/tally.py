@@ -1,6 +1,4 @@
 """What was run, and what came of it."""
-from __future__ import annotations
-
 import time
 from collections import Counter
 from dataclasses import dataclass, field

@@ -3,8 +3,6 @@
 Each survivor notices the reset connection at another moment. Some lack the last operations, and others are still
 writing them.
 """
-from __future__ import annotations
-
 import heapq
 from itertools import count
 from random import Random

@@ -3,8 +3,6 @@
 both_ways.py compares the fast path's arithmetic with the core. Here its other parts are compared with the slow path: a
 seed decides which RPC arrives, is lost or is altered in transit, and when a disk writes, is full or fails.
 """
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import errno

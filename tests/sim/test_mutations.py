@@ -1,6 +1,4 @@
 """Some of the deliberate bugs, each noticed by what stands beside it: all of them are `python -m sim.mutate`."""
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

@@ -1,6 +1,4 @@
 """Each transcript in tests/scenarios tells one rule, and fails when the rule is removed (sim/mutate.py shows it)."""
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,6 +1,4 @@
 """A seed that fails is made small, and what is left still fails."""
-from __future__ import annotations
-
 import pytest
 
 from sim.shrink import Shrinker, _minimal, transcript

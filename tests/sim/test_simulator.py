@@ -1,6 +1,4 @@
 """The simulated group keeps its promises, seed after seed; and the simulator keeps its own."""
-from __future__ import annotations
-
 import pytest
 from support.effort import EFFORT, tries
 

@@ -1,6 +1,4 @@
 """The whole shipped replica, simulated: seed after seed, on disks that crash, fill up and fail."""
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterator
 from typing import Any

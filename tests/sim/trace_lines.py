@@ -1,6 +1,4 @@
 """What happens in a simulation, as lines for people. Pure."""
-from __future__ import annotations
-
 from consensus.raft.inputs import Input, LogCut, LogDurable, Propose, Sent
 from consensus.raft.messages import RunElection, UpdateRequest, UpdateResponse, VoteRequest, VoteResponse
 

@@ -2,8 +2,6 @@
 
 Time is a heap of events; nothing happens between two of them. One event is one step of the simulation.
 """
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass

@@ -1,6 +1,4 @@
 """Run real processes under faults. Exits with 1 if they break a promise. Needs tests/ on the path."""
-from __future__ import annotations
-
 import argparse
 import signal
 import sys

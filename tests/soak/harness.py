@@ -1,6 +1,4 @@
 """What the harnesses share: their kind of failure, their rounds, their directories and their signals."""
-from __future__ import annotations
-
 import argparse
 import contextlib
 import itertools

@@ -1,6 +1,4 @@
 """Finds the options in a command's message that the user could not give to anything that the message is about."""
-from __future__ import annotations
-
 import functools
 import re
 from collections.abc import Iterator, Sequence

@@ -1,8 +1,6 @@
 """What a process has from malloc. A spawned process imports this by its name: where tests ran before, their threads and
 their garbage give memory back while another one counts.
 """
-from __future__ import annotations
-
 import ctypes
 import gc
 

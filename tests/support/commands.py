@@ -1,6 +1,4 @@
 """`kudu-storage` run in this process, and the real tool beside it with the same arguments."""
-from __future__ import annotations
-
 import io
 import sys
 from dataclasses import dataclass

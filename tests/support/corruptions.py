@@ -2,8 +2,6 @@
 
 Many are regular, because equal changes cancel out in a linear checksum, and a sample can miss every other row.
 """
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any, NamedTuple

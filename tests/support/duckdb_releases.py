@@ -1,6 +1,4 @@
 """The fixture `duckdb` for all tests of SQL. The full tier repeats each on the fallback for a later DuckDB."""
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

@@ -4,8 +4,6 @@ KUDU_STORAGE_EFFORT=10 tries each seed, crash point and flipped bit that a searc
 sets it. The full tier has 1, a seeded part of the same tries, and the first tier has 0.25. Other numbers go as far as
 they say.
 """
-from __future__ import annotations
-
 import os
 import random
 from collections.abc import Sequence

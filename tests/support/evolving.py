@@ -1,6 +1,4 @@
 """The places in which releases of a program open one table for today's schema."""
-from __future__ import annotations
-
 import contextlib
 import re
 from itertools import count

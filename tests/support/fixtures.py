@@ -1,6 +1,4 @@
 """Where the large recordings of real Kudu servers are. They are not part of the repository."""
-from __future__ import annotations
-
 import os
 from collections.abc import Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Ctrl-C, or a call of one's own, at a chosen line of Python, of all that a call runs in this thread, in the standard
 library too."""
-from __future__ import annotations
-
 import signal
 import sys
 from collections.abc import Callable

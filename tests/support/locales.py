@@ -1,6 +1,4 @@
 """Locales for tests, whichever ones the machine has installed."""
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

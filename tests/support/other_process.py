@@ -1,6 +1,4 @@
 """What tests run in a spawned process, which imports it by this module's name."""
-from __future__ import annotations
-
 from typing import Any
 
 from kudu_storage import Tablet

@@ -5,8 +5,6 @@ and does not listen prevents that: the kernel chooses other ports, a server with
 and connections are refused while none does.
 The simulated kernel reserves nothing on Linux, so a test that gives such a port to a real process needs `real_time`.
 """
-from __future__ import annotations
-
 import socket
 from collections import deque
 

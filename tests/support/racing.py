@@ -1,6 +1,4 @@
 """Functions that run at once, for tests of what threads share."""
-from __future__ import annotations
-
 import threading
 import traceback
 from collections.abc import Callable

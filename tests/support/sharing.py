@@ -1,6 +1,4 @@
 """For the tests of `shared=True`. A second opening in one process is a guest, just as another process is."""
-from __future__ import annotations
-
 import contextlib
 import threading
 

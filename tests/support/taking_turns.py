@@ -1,6 +1,4 @@
 """A table of people for a tablet of ours and a real server that take turns on one directory."""
-from __future__ import annotations
-
 import random
 import re
 from collections.abc import Iterator

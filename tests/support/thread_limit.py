@@ -1,6 +1,4 @@
 """Makes threads fail to start, as they do at a container's limit on tasks."""
-from __future__ import annotations
-
 import contextlib
 import threading
 from collections.abc import Iterator

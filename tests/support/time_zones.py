@@ -1,6 +1,4 @@
 """Runs a part of a test on a machine in another time zone."""
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Iterator

@@ -3,8 +3,6 @@
 When no callback is ready and no socket is, the clock jumps to the next timer. No names may be looked up on such a loop:
 that is done by a thread, which the clock does not wait for; use socket pairs.
 """
-from __future__ import annotations
-
 import asyncio
 import selectors
 from collections.abc import Coroutine

@@ -3,8 +3,6 @@
 A thread polls with wait_until(). A task polls with until_result(), or with until() if the condition is no coroutine.
 A deadline only ends a test that has failed, so it is far beyond what a loaded machine with slow syncs needs.
 """
-from __future__ import annotations
-
 import asyncio
 import functools
 import time

@@ -1,6 +1,4 @@
 """Runs the programs in examples/ under their web servers, and puts them under load."""
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import http.client

@@ -1,6 +1,4 @@
 """Finds the global names that a Cython file binds. The tests run without Cython, so this reads the text."""
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

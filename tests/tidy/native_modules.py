@@ -1,6 +1,4 @@
 """The extension modules and the files that they include. As a script, it prints the names that stubtest checks."""
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

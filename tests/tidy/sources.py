@@ -1,6 +1,4 @@
 """The source files, and what each imports or cimports. Nothing of them is run."""
-from __future__ import annotations
-
 import ast
 import functools
 import re

@@ -3,8 +3,6 @@
 A command can print the strings of the functions, classes and constants that it refers to, directly or not. A method
 counts if the command refers to its class and uses an attribute of its name. `support.commands` checks real output too.
 """
-from __future__ import annotations
-
 import ast
 import functools
 import gc

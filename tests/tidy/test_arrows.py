@@ -1,6 +1,4 @@
 """The packages in docs/architecture.md are those in the tree, and imports and cimports follow its dependencies."""
-from __future__ import annotations
-
 import ast
 import re
 from collections import defaultdict

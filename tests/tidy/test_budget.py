@@ -1,6 +1,4 @@
 """The first tier and its sample stay quick. `pytest --record-durations FILE...` updates the figures that this reads."""
-from __future__ import annotations
-
 import json
 
 from support.plugins.durations import FILE

@@ -1,6 +1,4 @@
 """The rules for Cython files that are included in one extension module (docs/contributing.md#native-code)."""
-from __future__ import annotations
-
 import ast
 import builtins
 import re

@@ -1,6 +1,4 @@
 """The Python calls for a frame of pandas or polars, which the simulated kernel of test_hot_paths.py cannot import."""
-from __future__ import annotations
-
 import datetime
 import gc
 import sys

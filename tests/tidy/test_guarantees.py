@@ -1,6 +1,4 @@
 """Each guarantee in docs/guarantees.md names a test, and that test exists."""
-from __future__ import annotations
-
 import ast
 import re
 

@@ -3,8 +3,6 @@
 A count fails if it is a tenth above its record, or so far below that the record should be lowered. The message has the
 new counts. Work within a native function is not seen; `python bench cluster.write_instructions` counts that.
 """
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import dataclasses

@@ -1,6 +1,4 @@
 """The house rules that a machine can check, beside the arrows: banned calls, stubs, what the repository may hold."""
-from __future__ import annotations
-
 import ast
 import re
 import subprocess

@@ -1,6 +1,4 @@
 """Each of these jobs has one implementation, which all other modules use."""
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,6 +1,4 @@
 """mypy checks the fields of protobuf messages, given the stub that the build writes and the package types-protobuf."""
-from __future__ import annotations
-
 import shutil
 import subprocess
 import sys

@@ -1,6 +1,4 @@
 """Messages, names and comments use the field's terms. Comments name what acts, and the files that they cite exist."""
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from pathlib import Path

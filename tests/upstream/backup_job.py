@@ -5,8 +5,6 @@
 JARS has the job's classes and what they need; tests/golden/backup/README.md says how to build them. One JVM runs all
 jobs. With --keep, the backups that the job wrote are packed into FILE, a .tar.gz.
 """
-from __future__ import annotations
-
 import argparse
 import subprocess
 import sys

@@ -4,8 +4,6 @@
 
 Needs Java, for Trino in version 17, and mvn, which downloads the engines. Exits with 1 if a recipe fails.
 """
-from __future__ import annotations
-
 import argparse
 import contextlib
 import os

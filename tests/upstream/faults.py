@@ -3,8 +3,6 @@
 Upstream's `kudu test mini_cluster` starts, kills, pauses and resumes single servers on request. Tables get three
 replicas here, so that a majority of every tablet and of the masters stays up while one server is dead or stands still.
 """
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable
 from typing import Any

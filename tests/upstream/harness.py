@@ -1,6 +1,4 @@
 """What upstream's test suites need: their sources, and a program named `kudu` that starts clusters."""
-from __future__ import annotations
-
 import os
 import sys
 from pathlib import Path

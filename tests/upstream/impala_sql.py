@@ -6,8 +6,6 @@ IMPALA_SRC is a checkout of Impala. The exit status is 1 if a test is refused as
 refused or differs and impala_differences.toml does not say why. Statements run as they are written. Impala's sample
 tables and a few of its functions are defined in DuckDB. The wording of errors and of DDL's summaries is not compared.
 """
-from __future__ import annotations
-
 import datetime
 import math
 import os

@@ -7,8 +7,6 @@ against the released jars of the client and its test harness. Only their imports
 names that these have within the client's jar. Needs JDK 17 and mvn; tests with Kerberos need .ci/fetch-kerberos and the
 package gssapi. Exits with 1 if a test fails that java_known_failures.toml does not list, or if a listed one passes.
 """
-from __future__ import annotations
-
 import argparse
 import re
 import shutil

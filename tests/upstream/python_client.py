@@ -7,8 +7,6 @@ KUDU_SRC is a checkout of Kudu at the tag of the release that .ci/fetch-kudu fet
 With `--real` the servers are Kudu's. With `--faults` tables get three replicas, and a server is
 killed or paused every few seconds.
 """
-from __future__ import annotations
-
 import importlib
 import os
 import sys

@@ -5,8 +5,6 @@
 EARLIER is a built checkout, or a directory that `pip install --target` has filled. The builds of `.ci/build-release`
 have Python's assertions, which slow them down. The workloads are those of `log.compare.program` and `pytest bench`.
 """
-from __future__ import annotations
-
 import argparse
 import dataclasses
 import os

@@ -3,8 +3,6 @@
 A cell names its work, the programs that do it and the C loop that its ratios are formed with. Sizes come in two scales,
 quick (to see that all works, and where things stand) and full (for figures).
 """
-from __future__ import annotations
-
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
 

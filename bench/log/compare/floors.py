@@ -4,8 +4,6 @@ It is C's time plus that of the same Python program with a log that does nothing
 work that its C program leaves out, such as the syncs of an interval, C's time for that counts too. A log can pass the
 floor only by sparing the kernel work, or by using a second core.
 """
-from __future__ import annotations
-
 import dataclasses
 
 from bench.log.compare.cells import Cell

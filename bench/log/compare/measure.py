@@ -3,8 +3,6 @@
 A round of a cell runs each of its programs once; which goes first moves on by one from round to round, so that a
 machine that gets slower or faster in the meantime weighs on all alike. Ratios are formed within a round.
 """
-from __future__ import annotations
-
 import json
 import os
 import random

@@ -6,8 +6,6 @@ joining the calls: one transaction, batch or write for all of them, which is the
 
 May be called from several threads: commit. Everything else: one thread.
 """
-from __future__ import annotations
-
 import importlib
 import itertools
 import os

@@ -5,8 +5,6 @@
 Nothing is subtracted: the program's own loop, asyncio and the making of entries all count. For 64 producers, one C
 thread writes and syncs, which is the disk's limit. The benchmark needs `lmdb`. README.md here has the method.
 """
-from __future__ import annotations
-
 import argparse
 import dataclasses
 import sys

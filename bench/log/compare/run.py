@@ -5,8 +5,6 @@
 PATTERN is a cell's name, the start of one, or a shell pattern: append/each, 'durable/*/64', read. Programs that are not
 installed or not built are named and left out. bench/log/compare/README.md says what is compared and how.
 """
-from __future__ import annotations
-
 import argparse
 import dataclasses
 import json

@@ -6,8 +6,6 @@
 CPU is user + system of this process, all threads, from the first append to the end of close(). Imports, opening, making
 the pool and a few calls to warm up come before.
 """
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import ctypes

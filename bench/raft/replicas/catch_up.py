@@ -12,8 +12,6 @@ it is killed it takes a snapshot, so that it does not apply all of its log again
 Three machines have three disks. With `--apart` the returning follower's directory is moved there, to another disk or
 to memory: then the others' syncs do not wait for its.
 """
-from __future__ import annotations
-
 import argparse
 import asyncio
 import contextlib

@@ -8,8 +8,6 @@ with the smallest and the largest, and ratios formed within a round. "local": pr
 etcd is called by gRPC over HTTP/2 frames written by hand (http2.py), eight connections; the client's CPU is shown. On a
 machine that others use `chrt -r 1` before the command keeps them out of the latencies, of all that is compared.
 """
-from __future__ import annotations
-
 import argparse
 import asyncio
 import itertools

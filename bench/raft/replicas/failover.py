@@ -6,8 +6,6 @@ Three processes on the loopback, a client in the fourth. Writes go on until the 
 offered to each of the others every 10 ms, whatever became of the ones before, and the first that is acknowledged
 counts. Then the member comes back, and the group is left alone for a second. The systems take turns.
 """
-from __future__ import annotations
-
 import argparse
 import asyncio
 import contextlib

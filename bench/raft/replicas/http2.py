@@ -3,8 +3,6 @@
 Headers are written as literals, once; of responses only the frames are looked at: one with data is a success (a refused
 unary call has trailers only). Flow control is obeyed in both directions. One connection, one event loop.
 """
-from __future__ import annotations
-
 import asyncio
 import struct
 from collections import deque

@@ -1,6 +1,4 @@
 """A closed loop of calls: so many in flight, each followed by the next as soon as it has its response."""
-from __future__ import annotations
-
 import asyncio
 import gc
 import random

@@ -5,8 +5,6 @@
 Service bench.Values: `Put` takes a value, `PutMany` values behind a u32 that says how large each is; both return
 nothing once they are applied. `Status`, `Snapshot` and `Local` speak JSON. The state machine counts.
 """
-from __future__ import annotations
-
 import asyncio
 import importlib
 import json

@@ -7,8 +7,6 @@ and then needs the leader's snapshot. Prints for each phase how long it took, th
 (by how much a timer of 5 ms was late), the client's longest write, the elections, and the peak resident size of the
 largest member. It needs about eight times the state's size on the disk.
 """
-from __future__ import annotations
-
 import argparse
 import asyncio
 import contextlib

@@ -4,8 +4,6 @@
 
 `b"1"` is committed and applied here, `b"0"` anything else. The state machine counts.
 """
-from __future__ import annotations
-
 import contextlib
 import socket
 import sys

@@ -8,8 +8,6 @@
 
 Settings favour the program that is compared.
 """
-from __future__ import annotations
-
 import asyncio
 import json
 import os

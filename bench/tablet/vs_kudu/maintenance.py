@@ -3,8 +3,6 @@
 Kudu's time is `real` and `user` + `sys` of its log lines "... complete": the one thread that did it. Ours is the whole
 process's. Megabytes are those of the files that were written, and for compactions also of those read.
 """
-from __future__ import annotations
-
 import random
 import shutil
 import statistics

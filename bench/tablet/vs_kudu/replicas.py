@@ -1,6 +1,4 @@
 """Directories that hold one tablet, and what both sides do with copies of them."""
-from __future__ import annotations
-
 import shutil
 from collections import Counter
 from collections.abc import Iterator, Sequence

@@ -3,8 +3,6 @@
 Kudu's time is its log line "Time spent bootstrapping tablet": the bootstrap's one thread, without the server's start.
 Ours is Tablet.open(), the whole process's.
 """
-from __future__ import annotations
-
 import shutil
 import statistics
 from pathlib import Path

@@ -2,8 +2,6 @@
 
     python bench tablet.vs_kudu.run PART [PART ...]
 """
-from __future__ import annotations
-
 import argparse
 import tempfile
 from pathlib import Path

@@ -1,6 +1,4 @@
 """Tables of several shapes, as a schema and Arrow columns: what is flushed, compacted and measured on both sides."""
-from __future__ import annotations
-
 import random
 import string
 from collections.abc import Callable

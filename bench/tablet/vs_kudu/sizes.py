@@ -1,6 +1,4 @@
 """Files of the same rows, flushed by both from copies of one log: bytes by column."""
-from __future__ import annotations
-
 import shutil
 from collections import Counter
 from pathlib import Path

@@ -6,8 +6,6 @@ sqlite3    executemany() of tuples in one transaction, WAL, synchronous=OFF
 kudu       `kudu perf loadgen`, one client thread, the same rows in the same order; the time that it reports
 CPU time is the whole process's, for Kudu the server's alone, so without the client that makes the rows.
 """
-from __future__ import annotations
-
 import importlib
 import re
 import shutil

@@ -4,8 +4,6 @@
 
 A relay stands between the tool and the server. Encryption is off on both sides, so that the bytes can be read.
 """
-from __future__ import annotations
-
 import json
 import selectors
 import socket

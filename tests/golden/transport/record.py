@@ -6,8 +6,6 @@ A relay stands before each of three tablet servers, whose address is what the se
 that the bytes can be read. Writes, a change of leader and a change of configuration; heartbeats are left out but for a
 few.
 """
-from __future__ import annotations
-
 import contextlib
 import json
 import selectors

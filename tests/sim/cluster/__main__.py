@@ -1,6 +1,4 @@
 """Simulates clusters from seeds. Run it with tests/ on PYTHONPATH."""
-from __future__ import annotations
-
 import itertools
 import math
 import sys

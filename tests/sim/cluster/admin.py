@@ -1,6 +1,4 @@
 """What operators' actions share: the RPCs for which there is no command, and patience."""
-from __future__ import annotations
-
 import contextlib
 import time
 from collections.abc import Callable, Iterator

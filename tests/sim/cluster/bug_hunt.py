@@ -2,8 +2,6 @@
 
 Most seeds trigger no bug, so a seed first runs with all bugs that are still hidden. Only if it fails are they halved.
 """
-from __future__ import annotations
-
 import contextlib
 import functools
 import tempfile

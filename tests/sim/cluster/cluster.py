@@ -1,6 +1,4 @@
 """The masters and tablet servers of a simulation, each on a host of its own and supervised as systemd would."""
-from __future__ import annotations
-
 import math
 import random
 import shutil

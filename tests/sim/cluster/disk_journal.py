@@ -1,6 +1,4 @@
 """Reads a simulated disk's journal (kernel/disk.c), to find the changes that no sync has made durable yet."""
-from __future__ import annotations
-
 import ctypes
 import enum
 import struct

@@ -2,8 +2,6 @@
 
 A power cut shows a missing sync only if it comes before another sync hides it. The disk's journal shows it every time.
 """
-from __future__ import annotations
-
 import contextlib
 import functools
 import os

@@ -1,6 +1,4 @@
 """Finds the branches for errors and retries in the product's source, so that a search can list those it never took."""
-from __future__ import annotations
-
 import ast
 import re
 import tomllib

@@ -2,8 +2,6 @@
 
 features.txt lists them all. A long search fails if it has not used one, unless its line gives the reason.
 """
-from __future__ import annotations
-
 import functools
 from collections import Counter
 from collections.abc import Mapping

@@ -1,6 +1,4 @@
 """Draws a plan from a seed. Each seed takes its own subset of the actions and its own flags (swarm testing)."""
-from __future__ import annotations
-
 import random
 from collections.abc import Collection
 from dataclasses import replace

@@ -4,8 +4,6 @@ re-replication.
 It also writes each replica's Raft state to the journal whenever the replica has acted on it. model/raft_history.py
 checks from there what spans replicas and restarts.
 """
-from __future__ import annotations
-
 import contextlib
 import functools
 import inspect

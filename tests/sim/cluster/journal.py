@@ -1,6 +1,4 @@
 """A file to which all processes of a run append what happens inside them. It survives their deaths."""
-from __future__ import annotations
-
 import json
 import os
 from pathlib import Path

@@ -2,8 +2,6 @@
 
 This is FoundationDB's BUGGIFY from outside the product. A knob changes only how work is divided, never a result.
 """
-from __future__ import annotations
-
 import functools
 import random
 from collections.abc import Callable, Mapping

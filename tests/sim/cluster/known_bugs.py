@@ -2,8 +2,6 @@
 
 They measure the simulation: no workload, fault or check may be written for one of them in particular.
 """
-from __future__ import annotations
-
 import tomllib
 from pathlib import Path
 

@@ -4,8 +4,6 @@ Only Python source is measured. Cython modules are compiled without tracing, so 
 missed, and the report names them. A measured seed takes another course than an unmeasured one, because each process is
 asked for its data before it is killed.
 """
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -2,8 +2,6 @@
 
 Only the supervisor and the addresses differ: each server is a simulated process on a host of its own.
 """
-from __future__ import annotations
-
 import copy
 import itertools
 import re

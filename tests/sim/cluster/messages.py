@@ -3,8 +3,6 @@
 It acts at the caller's end of a connection, so TLS is no obstacle. The RPC stays in flight there, and times out, fails
 and can be cancelled as usual. faults/messages.py draws the rules.
 """
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import errno

@@ -4,8 +4,6 @@ The steps of any call are its RPCs: the batches of a scan, the parts of a backup
 messages.py offers each request as a moment, and each response to a write. The caller stands still while an action uses
 the moment, as a process that is not scheduled would.
 """
-from __future__ import annotations
-
 import contextlib
 import random
 import threading

@@ -2,8 +2,6 @@
 
 A mutant's name, such as `consensus/raft/election.py:31:8:negate`, holds only for as long as that file is unchanged.
 """
-from __future__ import annotations
-
 import ast
 import copy
 import functools

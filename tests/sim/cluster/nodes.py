@@ -1,6 +1,4 @@
 """Programs that embed a `Node`, each on a simulated host of its own, and the calls with which a test steers them."""
-from __future__ import annotations
-
 import json
 import logging
 import random

@@ -2,8 +2,6 @@
 
 options.txt lists them all. A long search fails if it has not used one, unless its line gives the reason.
 """
-from __future__ import annotations
-
 import functools
 import inspect
 import re

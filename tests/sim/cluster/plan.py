@@ -1,6 +1,4 @@
 """A plan is everything that decides a run: the cluster's settings, and which actions begin when. Pure data."""
-from __future__ import annotations
-
 import dataclasses
 import json
 import textwrap

@@ -7,8 +7,6 @@
 - What is older than WRITEBACK_S is durable without a sync.
 - Of a write into preallocated space, one sector may be lost while those after it are kept.
 """
-from __future__ import annotations
-
 import os
 import random
 from pathlib import Path

@@ -1,6 +1,4 @@
 """Reads the state of a running server from inside its process. This needs no network, and costs far less than RPCs."""
-from __future__ import annotations
-
 import asyncio
 import json
 import sys

@@ -3,8 +3,6 @@
 They are real processes, so that each has its own interpreter and a kill leaves nothing behind. A launcher without
 threads forks them. The simulator talks to it, and to a thread in each process, through a pair of files.
 """
-from __future__ import annotations
-
 import contextlib
 import itertools
 import os

@@ -1,6 +1,4 @@
 """The progress of a long search, by commit, so that it can be interrupted and go on after a fix."""
-from __future__ import annotations
-
 import json
 import subprocess
 from collections import Counter

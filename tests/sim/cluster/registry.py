@@ -1,6 +1,4 @@
 """The workloads, faults and checks of the simulation. A function becomes one by a decorator."""
-from __future__ import annotations
-
 import importlib
 import pkgutil
 import random

@@ -1,6 +1,4 @@
 """Where the replicas are, and what keeps the cluster from being fully replicated."""
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 

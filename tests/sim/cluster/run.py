@@ -1,6 +1,4 @@
 """One run of a plan: the cluster comes up, the steps act on it, the faults end, and the checks follow."""
-from __future__ import annotations
-
 import contextlib
 import math
 import random

@@ -1,6 +1,4 @@
 """Runs plans, each in a fresh simulation, from a process that is not simulated itself."""
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import json

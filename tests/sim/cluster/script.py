@@ -1,6 +1,4 @@
 """Runs one test function in a simulation. This is the worker's side; scripted/conftest.py is pytest's."""
-from __future__ import annotations
-
 import ast
 import importlib
 import importlib.abc

@@ -1,6 +1,4 @@
 """Runs many plans, one at a time on each CPU, and adds up what they did."""
-from __future__ import annotations
-
 import os
 import queue
 import threading

@@ -2,8 +2,6 @@
 
 Durations are multiples of the Raft heartbeat interval, so a seed with a longer one covers more time at the same cost.
 """
-from __future__ import annotations
-
 import random
 from dataclasses import replace
 

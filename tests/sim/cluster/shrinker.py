@@ -1,6 +1,4 @@
 """Makes a failing plan smaller, for as long as it still fails with the same kind of violation."""
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 

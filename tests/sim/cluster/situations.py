@@ -1,6 +1,4 @@
 """Situations that must sometimes occur. A long search in which one never did has stopped testing it, and fails."""
-from __future__ import annotations
-
 import functools
 from collections import Counter
 from collections.abc import Callable, Mapping

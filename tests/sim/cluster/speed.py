@@ -1,6 +1,4 @@
 """The plans by which the simulation's speed is measured: three masters and five tablet servers, with faults."""
-from __future__ import annotations
-
 import random
 
 from sim.cluster.generator import draw_steps

@@ -1,6 +1,4 @@
 """The few library functions that the simulation replaces in Python, because the kernel cannot."""
-from __future__ import annotations
-
 import fcntl
 import functools
 import itertools

@@ -1,6 +1,4 @@
 """The simulated kernel behaves as Linux does where the product depends on it. Each test is its own simulation."""
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

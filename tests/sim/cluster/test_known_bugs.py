@@ -1,6 +1,4 @@
 """The known bugs still fit the source. Searching for them takes an hour: `python -m sim.cluster mutate`."""
-from __future__ import annotations
-
 import pytest
 
 from sim.cluster.bug_hunt import hunt

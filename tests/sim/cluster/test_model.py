@@ -1,6 +1,4 @@
 """The model accepts what the product may do, and rejects each kind of bad history."""
-from __future__ import annotations
-
 import random
 
 import pytest

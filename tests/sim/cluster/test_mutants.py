@@ -1,6 +1,4 @@
 """The generator of mutants. Searching for them takes hours: `python -m sim.cluster mutants`."""
-from __future__ import annotations
-
 import pytest
 
 from sim.cluster.mutants import AREAS, draw_mutants, mutant, mutants_of, paths_of

@@ -1,6 +1,4 @@
 """The workloads keep up with the client's public signatures."""
-from __future__ import annotations
-
 from sim.cluster import options
 from sim.cluster.features import USED
 

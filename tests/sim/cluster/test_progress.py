@@ -1,6 +1,4 @@
 """A search goes on where it stopped, and repeats what a fix puts in doubt."""
-from __future__ import annotations
-
 from sim.cluster.progress import Progress
 
 SEEDS = range(300)

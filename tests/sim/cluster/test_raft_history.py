@@ -1,6 +1,4 @@
 """The check of the replicas' journal accepts what Raft allows, and names each violation."""
-from __future__ import annotations
-
 import pytest
 
 from sim.cluster.model.raft_history import ReplicaState, check_history

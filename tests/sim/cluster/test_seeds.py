@@ -1,6 +1,4 @@
 """A part of the search, and what makes a failing seed a bug report: it replays exactly and shrinks."""
-from __future__ import annotations
-
 import pickle
 import re
 import shutil

@@ -1,6 +1,4 @@
 """Makes the raw timeline of a run, which is the standard error of all its processes, readable."""
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import NamedTuple

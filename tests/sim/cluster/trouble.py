@@ -1,6 +1,4 @@
 """When faults lasted, and which hosts they disturbed. Only that excuses an error."""
-from __future__ import annotations
-
 import contextlib
 import math
 from collections.abc import Collection, Iterator

@@ -6,8 +6,6 @@ With `--coverage`, each process of the run leaves the lines that it reached ther
 also holds `script.pickle`, a test function that runs in place of the plan's cluster and steps.
 """
 # ruff: noqa: E402
-from __future__ import annotations
-
 from sim.cluster.kernel import hashes
 
 hashes.install()

@@ -1,6 +1,4 @@
 """The machines of a simulation: hosts with their clocks and disks, and the network between them."""
-from __future__ import annotations
-
 import contextlib
 import ipaddress
 import itertools

@@ -3,8 +3,6 @@
 The simulation's tables are small and are dropped after each round. This one keeps flushes, compactions, history GC
 and log GC busy on the same tablets for hours, and gives tablet copies something to copy.
 """
-from __future__ import annotations
-
 import itertools
 import random
 

@@ -1,6 +1,4 @@
 """What goes wrong during the soak. Each fault passes by itself, at the latest when its round ends."""
-from __future__ import annotations
-
 import contextlib
 import random
 import shutil

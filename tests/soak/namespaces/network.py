@@ -3,8 +3,6 @@
 The soak runs under ISOLATED, as the first process of namespaces of its own. Nothing that it makes has a name outside
 them, and the kernel removes all of it, servers included, when that process ends in any way.
 """
-from __future__ import annotations
-
 import ipaddress
 import itertools
 import os

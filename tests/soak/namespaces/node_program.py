@@ -2,8 +2,6 @@
 
 Beside serving the soak's clients, it keeps writing one row through its own node, and reading it in both ways.
 """
-from __future__ import annotations
-
 import gc
 import itertools
 import json

@@ -1,6 +1,4 @@
 """One round of the soak: a run of the simulation's workloads and checks, on a cluster that outlives it."""
-from __future__ import annotations
-
 import contextlib
 import importlib
 import itertools

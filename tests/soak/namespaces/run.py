@@ -2,8 +2,6 @@
 
 Exits with 1 after a violation, or if a server keeps growing.
 """
-from __future__ import annotations
-
 import argparse
 import contextlib
 import ctypes

@@ -1,6 +1,4 @@
 """Masters, tablet servers and nodes, each on a host of its own. They stand in for the simulation's servers."""
-from __future__ import annotations
-
 import contextlib
 import http.client
 import json

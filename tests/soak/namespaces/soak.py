@@ -1,6 +1,4 @@
 """Plays rounds until the time is up, samples the servers meanwhile, and reports."""
-from __future__ import annotations
-
 import csv
 import itertools
 import os

@@ -1,6 +1,4 @@
 """The soak's network is closed to the outside, and its faults take effect."""
-from __future__ import annotations
-
 import socket
 import subprocess
 import sys

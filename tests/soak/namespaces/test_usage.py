@@ -1,6 +1,4 @@
 """The soak's verdict on growth."""
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,6 +1,4 @@
 """Samples what a server uses, and judges whether that has stopped growing."""
-from __future__ import annotations
-
 import contextlib
 import math
 import os

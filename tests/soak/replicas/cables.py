@@ -3,8 +3,6 @@
 Each replica is told addresses of its own for the others: those of the relays. What is held back arrives later, as TCP
 does it; a connection that is made meanwhile stands, and hears nothing.
 """
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable, Mapping
 from typing import cast

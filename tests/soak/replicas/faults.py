@@ -3,8 +3,6 @@
 A fault says whom it takes away and which connections: while a majority of the voters is left that hear each other, the
 group must go on; and always once all is repaired.
 """
-from __future__ import annotations
-
 import asyncio
 import itertools
 import math

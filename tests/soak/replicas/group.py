@@ -4,8 +4,6 @@ A client is told of each number that it was applied (once), that it was not (nev
 once). What was there before a number that is acknowledged tells when it took effect: after all that had been
 acknowledged when it was offered.
 """
-from __future__ import annotations
-
 import asyncio
 import base64
 import signal

@@ -8,8 +8,6 @@ nothing that was acknowledged may be lost, nothing be applied twice or after a r
 faults; what they meet is real time's affair. When the group is silent for too long, each replica's status is told, and
 the directory with their logs stays.
 """
-from __future__ import annotations
-
 import argparse
 import asyncio
 import math

@@ -1,6 +1,4 @@
 """A short soak, and that it notices what it is there for. For hours: `python -m soak replicas --minutes 480`."""
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from random import Random

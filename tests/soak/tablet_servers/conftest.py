@@ -1,6 +1,4 @@
 """Tests that need Porcupine skip, with the reason, where it cannot be built."""
-from __future__ import annotations
-
 import pytest
 
 from soak.tablet_servers import history

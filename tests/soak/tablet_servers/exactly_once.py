@@ -3,8 +3,6 @@
 A request inserts its number twice. Carried out once, it has its second row refused; carried out again, both. Every
 response to it must be the first one, with the same timestamp, whatever happened to leaders and servers in between.
 """
-from __future__ import annotations
-
 import asyncio
 import itertools
 from random import Random

@@ -1,6 +1,4 @@
 """What is done to a cluster. A fault begins with whole groups, aims at one of them, and ends with all servers up."""
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

@@ -1,6 +1,4 @@
 """Histories of single-row operations, judged for linearizability by Porcupine (porcupine/main.go has the model)."""
-from __future__ import annotations
-
 import hashlib
 import json
 import os

@@ -3,8 +3,6 @@
 A step adds a link to each chain and marks an old link, which is on disk by then. One client takes the steps in turn, so
 the table's exact content is known for the time after each: a snapshot of then must show it, on any replica, ever after.
 """
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Sequence
 from functools import partial

@@ -5,8 +5,6 @@
 - The timestamps of committed writes rise with their indexes.
 - A client's request is committed at one index.
 """
-from __future__ import annotations
-
 import glob
 import itertools
 import zlib

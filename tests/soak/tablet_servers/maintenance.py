@@ -1,6 +1,4 @@
 """What servers did in the background, told by their files: a run without flushes or collected logs proves less."""
-from __future__ import annotations
-
 import contextlib
 from collections import Counter
 from collections.abc import Iterable

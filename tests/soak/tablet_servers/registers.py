@@ -3,8 +3,6 @@
 The history is for history.py to judge. A read is a snapshot at a time that the replica chooses; it must also give the
 same rows when it is repeated later.
 """
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

@@ -6,8 +6,6 @@ A round makes a cluster, goes through the faults in a seeded order, and judges w
 replicas' checksums. Rounds take the --shapes in turn. The directory of a round that breaks is kept, with the servers'
 logs and `faults.log`; the next round begins all the same. The seed decides the faults, not the moments that they meet.
 """
-from __future__ import annotations
-
 import argparse
 import asyncio
 import itertools

@@ -1,6 +1,4 @@
 """A running cluster as workloads and faults see it: its servers, its tablets, and calls to one chosen replica."""
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections import Counter

@@ -1,6 +1,4 @@
 """The checkers notice what they are there for."""
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,6 +1,4 @@
 """Short rounds of run.py: each kind of fault once, five members, and our servers among real ones."""
-from __future__ import annotations
-
 from collections import Counter
 from pathlib import Path
 from typing import NamedTuple

@@ -1,6 +1,4 @@
 """What all workloads have in common: clients that repeat a step at a limited rate, and a verdict at the end."""
-from __future__ import annotations
-
 import asyncio
 import time
 from abc import ABC, abstractmethod

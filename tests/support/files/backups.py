@@ -1,6 +1,4 @@
 """What the tests of embedded backups share: small stores, and views of their contents."""
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Any

@@ -1,6 +1,4 @@
 """Block stores for tests: data directories, blocks with known bytes, a script whose promises a crash is judged by."""
-from __future__ import annotations
-
 import errno
 import functools
 import hashlib

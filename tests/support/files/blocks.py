@@ -1,6 +1,4 @@
 """Blocks for tests: a schema with every column type, rows for it, and the stored tables' rows as blocks."""
-from __future__ import annotations
-
 import base64
 import gzip
 import json

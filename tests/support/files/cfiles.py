@@ -3,8 +3,6 @@
 The twin below is the specification: it follows kudu-disk's description value by value, with the standard library and
 the `lz4` and `cramjam` packages, and is never used outside of tests.
 """
-from __future__ import annotations
-
 import atexit
 import functools
 import io

@@ -1,6 +1,4 @@
 """Metadata files of real servers, from the repository's golden replicas."""
-from __future__ import annotations
-
 import struct
 from pathlib import Path
 

@@ -1,6 +1,4 @@
 """Copies of tablets for tests: a source whose calls can be spoiled, a target, and what came there."""
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import inspect

@@ -8,8 +8,6 @@ system would put it in doubt:
 - A sector (512 bytes) or page is what it was at one moment since the last sync: with a write it has those before.
 May not touch: the log. It knows file calls only.
 """
-from __future__ import annotations
-
 import functools
 import hashlib
 import os

@@ -1,6 +1,4 @@
 """A shortage of file descriptors in the test's own process."""
-from __future__ import annotations
-
 import gc
 import os
 import resource

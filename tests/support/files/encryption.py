@@ -1,6 +1,4 @@
 """What the tests of encryption at rest share: keys, a key service, and checks of files and of recorded writes."""
-from __future__ import annotations
-
 import base64
 import json
 import os

@@ -1,6 +1,4 @@
 """Faults of stored files, and waiting for the scrub that must find them."""
-from __future__ import annotations
-
 import os
 import time
 

@@ -1,6 +1,4 @@
 """Whole directories of stopped real servers, with the rows and checksums that the servers themselves told."""
-from __future__ import annotations
-
 import json
 import shutil
 import struct

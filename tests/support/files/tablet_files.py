@@ -1,6 +1,4 @@
 """A small tablet with rows wherever rows can lie, its files as a value, and every state that it was in."""
-from __future__ import annotations
-
 import os
 import random
 import shutil

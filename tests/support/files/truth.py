@@ -1,6 +1,4 @@
 """Known results of the stored tablets: their rows as JSON values, written here a second time and plainly."""
-from __future__ import annotations
-
 import base64
 import datetime
 import decimal

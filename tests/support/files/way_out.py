@@ -1,6 +1,4 @@
 """Small logs and tablets with a known content, and the rule that each of them works or says how to go on."""
-from __future__ import annotations
-
 import os
 import random
 import re

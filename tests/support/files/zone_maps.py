@@ -1,6 +1,4 @@
 """The zone maps of column files, read and computed the slow way. The layout is in docs/formats/cfile.md."""
-from __future__ import annotations
-
 import math
 import struct
 from collections.abc import Sequence

@@ -3,8 +3,6 @@
 The model knows the rules only: names map to columns, a column that a row was written without reads as it was when the
 column was added, defaults are taken when a row is inserted.
 """
-from __future__ import annotations
-
 import random
 from dataclasses import dataclass, field, replace
 from typing import Any

@@ -1,6 +1,4 @@
 """A service that writes numbers into a log or a table, and uses a repository."""
-from __future__ import annotations
-
 import itertools
 import re
 import shlex

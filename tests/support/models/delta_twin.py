@@ -2,8 +2,6 @@
 
 Shares nothing with the native code. A change is (row, timestamp, type, {column id: cell or None}).
 """
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 

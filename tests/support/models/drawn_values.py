@@ -2,8 +2,6 @@
 
 A meaning is exact, and is made without the product: a Fraction, bytes, or an Instant.
 """
-from __future__ import annotations
-
 import contextlib
 import datetime
 import json

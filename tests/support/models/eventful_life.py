@@ -3,8 +3,6 @@
 After each event, rebuilds and restores are compared with the model. At a fork they are right or refused. Otherwise, and
 with the right branch, they must succeed, unless segments have expired or release 0.5.0 has truncated the log.
 """
-from __future__ import annotations
-
 import abc
 import contextlib
 import copy

@@ -1,6 +1,4 @@
 """Lets another writer come between a statement's read and its write."""
-from __future__ import annotations
-
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 

@@ -1,6 +1,4 @@
 """A model of get_range(): a dict of rows, which is sorted and filtered by comparing Python values."""
-from __future__ import annotations
-
 import datetime
 import itertools
 import random

@@ -2,8 +2,6 @@
 
 A Climber reports to a Ladder through `report(name of a method, *values)`, so they may be in different processes.
 """
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from typing import Any

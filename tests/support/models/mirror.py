@@ -1,6 +1,4 @@
 """A consumer of change streams that has no transactions: what it has applied stays when it is killed."""
-from __future__ import annotations
-
 from kudu_storage.changes import Checkpoint, Deleted, RangeAdded, RangeDropped, SchemaChanged, Upserted
 
 

@@ -1,6 +1,4 @@
 """A tablet's random life with an archive and backups, and the columns and rows that it had after each step."""
-from __future__ import annotations
-
 import os
 import random
 from dataclasses import dataclass, field

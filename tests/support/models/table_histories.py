@@ -2,8 +2,6 @@
 
 A history is a generator. It yields the table's current name at each moment at which a backup is to be taken.
 """
-from __future__ import annotations
-
 import datetime
 import math
 from dataclasses import replace

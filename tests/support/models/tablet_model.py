@@ -1,6 +1,4 @@
 """Random histories of a small tablet against a plain dict: what each verb does, by the rules alone."""
-from __future__ import annotations
-
 import random
 from typing import Any
 

@@ -2,8 +2,6 @@
 
 The schema is a parameter of each operation, so that it may change in a history's course.
 """
-from __future__ import annotations
-
 import math
 import random
 from dataclasses import dataclass, field

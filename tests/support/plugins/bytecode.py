@@ -2,8 +2,6 @@
 
 In a fresh checkout, rewriting the assertions is two thirds of the collection.
 """
-from __future__ import annotations
-
 import compileall
 import contextlib
 import gc

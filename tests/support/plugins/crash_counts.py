@@ -1,6 +1,4 @@
 """A plugin of pytest: counts of what the crash and fault tests went through, printed at the end of the run."""
-from __future__ import annotations
-
 from collections.abc import Generator
 from dataclasses import dataclass, field
 

@@ -3,8 +3,6 @@
 Both tiers begin with the longest files, so that none of them is left for the end, and the first tier's figures decide
 the size of each file's sample. They are elapsed times, so record them on an idle machine.
 """
-from __future__ import annotations
-
 import json
 from collections import defaultdict
 from pathlib import Path

@@ -3,8 +3,6 @@
 The full tier repeats the tests that are marked `also_encrypted` in this way, and `--encrypted` runs any test so. Child
 processes do not have the key, and a test that reads or damages files by their plaintext layout fails.
 """
-from __future__ import annotations
-
 import pytest
 
 from kudu_storage.fs.files import server_keys

@@ -4,8 +4,6 @@ pytest starts again with the simulated kernel preloaded and a fixed hash seed. I
 so each file begins in the same state, whatever ran before. A fork turns the kernel on, unless its tests have the marker
 `real_kernel`. Then one thread runs at a time, in an order that a fixed seed decides, and waiting takes no real time.
 """
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import gc

@@ -1,6 +1,4 @@
 """Plugins for one process of the first tier. They fail a test that needs another marker than it has."""
-from __future__ import annotations
-
 import asyncio
 import functools
 import socket

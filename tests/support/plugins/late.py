@@ -7,8 +7,6 @@
 A busy machine does either now and then. A test that fails here relies on an order that nothing ensures, or the product
 does.
 """
-from __future__ import annotations
-
 import ast
 import builtins
 import ctypes

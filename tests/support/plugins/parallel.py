@@ -2,8 +2,6 @@
 
 Named files and small directories run without workers, and so does a run with `-n 0`, `-s` or `--pdb`.
 """
-from __future__ import annotations
-
 import gc
 import os
 from collections.abc import Generator

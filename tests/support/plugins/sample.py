@@ -3,8 +3,6 @@
 Each file has the same time. Of a file that takes longer, by tests/durations.json, the sample has the share of the tests
 that fits, and at least one. The tidy tests are left to `.ci/run check`.
 """
-from __future__ import annotations
-
 import itertools
 import math
 import zlib

@@ -5,8 +5,6 @@
 `pytest` alone runs a sample of that tier (sample.py).
 `pytest --full` runs all tests on Linux (parallel.py), except those that have the marker `simulated`.
 """
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Generator, Iterator

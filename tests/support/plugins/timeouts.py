@@ -3,8 +3,6 @@
 The timer is a POSIX timer with a signal of its own. So it needs no thread, it counts real time on the simulated kernel
 too, forked children do not inherit it, and tests may use SIGALRM.
 """
-from __future__ import annotations
-
 import ctypes
 import faulthandler
 import os

@@ -3,8 +3,6 @@
 The tests call the real `kudu` tool about 2,000 times, and most of a call is the dynamic linker's work on 110 libraries.
 fork_server.c stops the program before its main() and forks it from there, so each run is still a process of its own.
 """
-from __future__ import annotations
-
 import atexit
 import contextlib
 import functools

@@ -1,6 +1,4 @@
 """Jars from Maven Central for scripts that run other projects' Java programs. Tests download nothing."""
-from __future__ import annotations
-
 import hashlib
 import subprocess
 import tempfile

@@ -8,8 +8,6 @@ Nothing here was written from our formats; it only starts Kudu's own programs an
 4  Logs of every server start are kept in files of their own until the owner removes the directory.
 May not import the package under test; `OurServer` starts it as a program.
 """
-from __future__ import annotations
-
 import atexit
 import base64
 import contextlib

@@ -1,6 +1,4 @@
 """State machines on SQLite and on a Tablet. Each numbers its payloads, so one that is applied twice shows."""
-from __future__ import annotations
-
 import asyncio
 import os
 import shutil

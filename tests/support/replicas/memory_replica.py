@@ -1,6 +1,4 @@
 """A replica without disk, for tests of the transport: the core, a log in memory that is durable at once, no rows."""
-from __future__ import annotations
-
 import asyncio
 import random
 import time

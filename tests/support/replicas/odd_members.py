@@ -1,6 +1,4 @@
 """Groups whose members can be made to give an operation different outcomes."""
-from __future__ import annotations
-
 import hashlib
 from pathlib import Path
 

@@ -1,6 +1,4 @@
 """A group of RaftReplicas over krpc, which a client and the `raft` commands operate."""
-from __future__ import annotations
-
 import asyncio
 
 from support.commands import run_ours

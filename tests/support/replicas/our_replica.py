@@ -1,6 +1,4 @@
 """A replica for tests that nobody but this package wrote: superblock, consensus metadata, a log, and what it says."""
-from __future__ import annotations
-
 import random
 import re
 import secrets

@@ -1,6 +1,4 @@
 """Groups of RaftReplicas in one event loop, on real logs, with short timeouts."""
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Mapping

@@ -3,8 +3,6 @@
 As a program: replica_process.py FOLDER NAME ADDRESSES-AS-JSON. A line of JSON comes in, {"id", "do", ...}, and one goes
 out, {"id", "result"} or {"id", "error", "text"}; they may overtake each other.
 """
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

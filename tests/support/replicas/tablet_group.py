@@ -1,6 +1,4 @@
 """Replicas of one tablet in this process, each with its own directory and socket, and no master."""
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from dataclasses import replace

@@ -1,6 +1,4 @@
 """Certificate authorities and certificates for tests, made by the program openssl; a skip where it is not there."""
-from __future__ import annotations
-
 import shutil
 import ssl
 import subprocess

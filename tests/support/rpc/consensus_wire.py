@@ -1,6 +1,4 @@
 """Operations and messages of replicas, made by protobuf alone, to compare the native slices with."""
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Any
 

@@ -1,6 +1,4 @@
 """One conversation with a real server, on a connection of its own."""
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any

@@ -1,6 +1,4 @@
 """Certificates that expire at a given time, made without another program, so that a simulation can make them too."""
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import NamedTuple

@@ -1,6 +1,4 @@
 """A client and a server connected by a socket pair, on one loop; and a peer that speaks raw bytes."""
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import Callable, Mapping

@@ -1,6 +1,4 @@
 """A server driven by hand that speaks Kudu's TLS: a handshake within the negotiation, then the stream in it or not."""
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

@@ -1,6 +1,4 @@
 """Replicas without a core: transports on real loopback sockets, and what was delivered to them."""
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager

@@ -1,6 +1,4 @@
 """Local clusters of our servers or of Kudu's, for tests of administration."""
-from __future__ import annotations
-
 import pytest
 from support.commands import run_ours
 from support.real_kudu.oracle import REAL_FLAGS, require_kudu

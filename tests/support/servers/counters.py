@@ -1,6 +1,4 @@
 """A counter in one row, which several clients raise in every conditional way, and the check of their history."""
-from __future__ import annotations
-
 import itertools
 import random
 import threading

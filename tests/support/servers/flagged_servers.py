@@ -1,6 +1,4 @@
 """Servers in this process whose flags are changed by the SetFlag RPC."""
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path

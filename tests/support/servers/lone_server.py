@@ -1,6 +1,4 @@
 """A tablet server in this process, without a master, and a caller for it."""
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path

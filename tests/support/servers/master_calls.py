@@ -1,6 +1,4 @@
 """Calls to a master, ours or a real one; parts of its requests; and tablet servers that exist only as heartbeats."""
-from __future__ import annotations
-
 import random
 import uuid
 from typing import Any

@@ -1,6 +1,4 @@
 """What a real master tells a client that connects: its CA certificate and a token. Only these two fields are read."""
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -1,6 +1,4 @@
 """Masters and tablet servers in this process, by name."""
-from __future__ import annotations
-
 import contextlib
 from pathlib import Path
 from typing import Any

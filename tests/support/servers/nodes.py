@@ -1,6 +1,4 @@
 """Groups of nodes in this process."""
-from __future__ import annotations
-
 import re
 import shlex
 import shutil

@@ -1,6 +1,4 @@
 """Tables with range partitions of their only column, `id`."""
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from kudu_servers.local.tables import create_table

@@ -1,6 +1,4 @@
 """One write request with a fixed request id, which a test sends to the servers of its choice."""
-from __future__ import annotations
-
 import contextlib
 import uuid
 from typing import Any, NamedTuple

@@ -1,6 +1,4 @@
 """Five roles, the policy that defines them, and the rows of roles.txt."""
-from __future__ import annotations
-
 import asyncio
 import os
 from itertools import takewhile

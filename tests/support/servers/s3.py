@@ -1,6 +1,4 @@
 """A real S3 server on the loopback, and a relay in front of it that fails on request."""
-from __future__ import annotations
-
 import hashlib
 import hmac
 import json

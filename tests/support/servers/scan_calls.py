@@ -1,6 +1,4 @@
 """The scan service on embedded tablets behind a socket, and a caller that talks to it or to a real tablet server."""
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator

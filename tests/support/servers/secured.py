@@ -1,6 +1,4 @@
 """For tests of secured servers: a CA and a signing key that are made once, a Kerberos realm, and calls as a user."""
-from __future__ import annotations
-
 import asyncio
 import os
 import time

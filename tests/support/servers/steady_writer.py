@@ -1,6 +1,4 @@
 """A writer that shows whether an operation on a cluster disturbs its clients."""
-from __future__ import annotations
-
 import threading
 import time
 

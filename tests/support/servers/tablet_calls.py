@@ -2,8 +2,6 @@
 
 Its tablets have the columns `key` (int64) and `value` (int64), and ids that are numbers.
 """
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterable, Sequence
 from typing import Any

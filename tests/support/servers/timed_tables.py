@@ -1,6 +1,4 @@
 """Tables whose ranges are days. Days are counted from 1970."""
-from __future__ import annotations
-
 import time
 
 from kudu_servers.local.tables import schema_of

@@ -1,6 +1,4 @@
 """Pages as their readers get them: over HTTP, and through parsers that are not ours."""
-from __future__ import annotations
-
 import asyncio
 import json
 import urllib.request

@@ -1,6 +1,4 @@
 """A small table for the tests of conditional writes and transactions."""
-from __future__ import annotations
-
 import kudu_storage.client as kudu
 from kudu_storage import Tablet
 

@@ -1,6 +1,4 @@
 """Rows and histories for tests of deltas: a small schema with a nullable, a binary and a plain column."""
-from __future__ import annotations
-
 import struct
 from collections.abc import Sequence
 

@@ -1,6 +1,4 @@
 """A driver whose ports are the test's: what it does is a list of words; what takes time ends when the test says so."""
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from typing import Any

@@ -1,6 +1,4 @@
 """Rows with the awkward values of each column type, and random filters on them for DuckDB, polars and pyarrow."""
-from __future__ import annotations
-
 import datetime
 import math
 import operator

@@ -2,8 +2,6 @@
 
 They read the table `t`, a temporary table `picks` and a view `seen`, which prepare() creates.
 """
-from __future__ import annotations
-
 import math
 import random
 from collections import Counter

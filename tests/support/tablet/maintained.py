@@ -1,6 +1,4 @@
 """Tablets for tests of maintenance: facts by hand, and one that a scheduler can drive."""
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Mapping, Sequence
 

@@ -1,6 +1,4 @@
 """MemRowSets for tests, written through row operations as a client sends them."""
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from support.models import delta_twin as twin

@@ -3,8 +3,6 @@
 Where a key lives is known from reading all rowsets in the plainest way (CFileReader and the slow delta twin); what a
 row should be at any time is known from a list of what happened to it. Neither uses the code that is tested.
 """
-from __future__ import annotations
-
 import random
 import struct
 from collections.abc import Callable, Sequence

@@ -1,6 +1,4 @@
 """A table with every type of column and every kind of store, and requests to scan it."""
-from __future__ import annotations
-
 import datetime
 import random
 import struct

@@ -1,6 +1,4 @@
 """A replica's store without Raft: the test appends operations to its log and has them applied."""
-from __future__ import annotations
-
 from support.replicas.tablet_group import lay_out, rows_of
 from support.tablet.write_requests import SCHEMA, TABLET
 

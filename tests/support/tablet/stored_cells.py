@@ -1,6 +1,4 @@
 """Rows with cells that only Kudu and earlier releases accept."""
-from __future__ import annotations
-
 from kudu_storage._native.rows import ArrowStream, ColumnBlock
 
 

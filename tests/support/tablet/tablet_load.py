@@ -3,8 +3,6 @@
 One tick is a second. Rows come in at random places of the key space, in a hot range or in order, with phases of rest;
 changes go to random rowsets. Files are bytes with time ranges. A disk does so many bytes a second.
 """
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace

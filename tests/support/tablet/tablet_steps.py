@@ -1,6 +1,4 @@
 """Steps of a tablet's maintenance, by name, each on something that a random generator picks."""
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 

@@ -1,6 +1,4 @@
 """Requests as a client and a master send them to a tablet server, made by hand."""
-from __future__ import annotations
-
 import struct
 from dataclasses import replace
 

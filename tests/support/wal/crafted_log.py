@@ -1,6 +1,4 @@
 """Logs put together operation by operation, for tests that need one certain order of entries."""
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path

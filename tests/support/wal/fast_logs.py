@@ -1,6 +1,4 @@
 """Logs without syncs that are fast enough to have their next segment filled with zeros."""
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

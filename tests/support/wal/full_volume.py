@@ -1,6 +1,4 @@
 """What a log must do on a volume that is really full. Run it with the volume's path, and the name of a check."""
-from __future__ import annotations
-
 import contextlib
 import itertools
 import os

@@ -1,6 +1,4 @@
 """The log index that a directory's segments must have, computed slowly from the format's specification."""
-from __future__ import annotations
-
 import struct
 from pathlib import Path
 

@@ -7,8 +7,6 @@ last moment at or before k allows:
 - Nothing that was truncated comes back once truncate_after has returned; before, all or a part may be there.
 - Collected entries may be there or not; no others are missing at the front.
 """
-from __future__ import annotations
-
 import errno
 import random
 from collections.abc import Iterator

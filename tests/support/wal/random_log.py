@@ -7,8 +7,6 @@ A history has terms that begin with a NO_OP, writes of every kind, changes of th
 operations that a later term replaces, COMMITs out of order, a tail without COMMITs, batches of several entries,
 segments of several codecs, and an unclosed last segment.
 """
-from __future__ import annotations
-
 import random
 import struct
 from collections import Counter

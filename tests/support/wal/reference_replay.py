@@ -9,8 +9,6 @@ code but the schema classes. Its own proof is that it gives the rows of the stor
 - A log that does not start at index 1, or whose COMMITs were rewritten (`skip_on_replay`), is not whole: a key that it
   has not told about is unknown then, not absent, and a row is shown only when all of it follows from this log.
 """
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable
 from dataclasses import dataclass, field

@@ -1,6 +1,4 @@
 """Golden segments, and small segment files in memory to corrupt."""
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Iterator

@@ -1,6 +1,4 @@
 """What a faulty disk does to one stored file, and what makes a log look as if its end had never been synced."""
-from __future__ import annotations
-
 import random
 from pathlib import Path
 

@@ -1,6 +1,4 @@
 """Messages for logs in tests, and what a log of entries holds by the simplest reading of the rules."""
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any
 

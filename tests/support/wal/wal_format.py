@@ -12,8 +12,6 @@ docs/formats/wal.md.
 Integers are little-endian; a crc is plain CRC-32C; the bytes of an entry are one LogEntryBatchPB, compressed by the
 header's codec: LZ4 as a raw block, snappy raw, zlib with its 2-byte header.
 """
-from __future__ import annotations
-
 import struct
 import zlib
 from collections.abc import Iterable, Sequence

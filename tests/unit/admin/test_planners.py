@@ -1,6 +1,4 @@
 """The planners on random clusters, against what a balanced cluster is by definition."""
-from __future__ import annotations
-
 import itertools
 import random
 from collections import Counter

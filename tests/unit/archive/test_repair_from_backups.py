@@ -1,6 +1,4 @@
 """A repair fills a log from the backups in a repository, or names the restore that keeps the rows."""
-from __future__ import annotations
-
 import os
 import re
 import shlex

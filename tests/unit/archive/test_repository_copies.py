@@ -1,6 +1,4 @@
 """Clones, copies and empty directories that use a service's name never take its backups or its past."""
-from __future__ import annotations
-
 import os
 import shutil
 

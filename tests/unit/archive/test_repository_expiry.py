@@ -1,6 +1,4 @@
 """What `expire` keeps: by its policy, beside other work, and when it is killed."""
-from __future__ import annotations
-
 import itertools
 import os
 import shutil

@@ -1,6 +1,4 @@
 """Backups into a repository, and what a restore picks."""
-from __future__ import annotations
-
 import os
 import re
 import shutil

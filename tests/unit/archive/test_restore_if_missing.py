@@ -1,6 +1,4 @@
 """The option `restore_if_missing`."""
-from __future__ import annotations
-
 import asyncio
 import glob
 import os

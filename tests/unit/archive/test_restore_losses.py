@@ -1,6 +1,4 @@
 """A restore that may lack acknowledged writes is refused until that is accepted."""
-from __future__ import annotations
-
 import os
 import re
 import shlex

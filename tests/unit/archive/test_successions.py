@@ -1,6 +1,4 @@
 """Which directory serves a name: after moves, swaps and copies, and in every order of a few events."""
-from __future__ import annotations
-
 import itertools
 import os
 import re

@@ -1,6 +1,4 @@
 """A restore picks the backup that was asked for, or is refused. These tests need no cluster."""
-from __future__ import annotations
-
 import os
 import re
 import shutil

@@ -1,6 +1,4 @@
 """Which backups `table backups expire` keeps."""
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,6 +1,4 @@
 """Addresses of stores are parsed without showing their secrets. No store is opened."""
-from __future__ import annotations
-
 import random
 from pathlib import Path
 

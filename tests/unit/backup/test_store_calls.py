@@ -1,6 +1,4 @@
 """Waits for a store end, and listings stand in for lookups. tests/local/test_backup_s3.py uses a real store."""
-from __future__ import annotations
-
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor

@@ -1,6 +1,4 @@
 """The limits of a process's control group are found in the layouts that the kernel documents."""
-from __future__ import annotations
-
 import os
 
 import pytest

@@ -1,6 +1,4 @@
 """The native event loops behave as asyncio's does, and run follow-ups once for all callbacks of an iteration."""
-from __future__ import annotations
-
 import asyncio
 import contextvars
 import os

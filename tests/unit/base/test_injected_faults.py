@@ -1,6 +1,4 @@
 """Kudu's flags that inject latency and faults. A latency of an hour stands for "does not respond"."""
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable
 from pathlib import Path

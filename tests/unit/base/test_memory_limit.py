@@ -1,6 +1,4 @@
 """How a server divides its memory limit, and admits writes and scans. Its process is a stand-in; time is virtual."""
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from types import SimpleNamespace

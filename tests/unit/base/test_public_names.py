@@ -1,6 +1,4 @@
 """`kudu_servers` lists the servers and the local cluster, and loads them on first use."""
-from __future__ import annotations
-
 import subprocess
 import sys
 

@@ -1,6 +1,4 @@
 """The reloader notices every kind of replacement, and keeps the last good version."""
-from __future__ import annotations
-
 import os
 from contextlib import closing
 

@@ -1,6 +1,4 @@
 """Flags that are changed while a server runs take effect, also for the replicas and scanners that exist already."""
-from __future__ import annotations
-
 import asyncio
 import subprocess
 import sys

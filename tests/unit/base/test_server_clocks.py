@@ -1,6 +1,4 @@
 """Servers whose clocks are wrong or were wrong, and clocks past May 2041, when hybrid timestamps pass 2**63."""
-from __future__ import annotations
-
 import asyncio
 import time
 from datetime import UTC, datetime

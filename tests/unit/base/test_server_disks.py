@@ -1,6 +1,4 @@
 """Tablet servers with full or replaced disks or without file descriptors, and scans of replicas that are deleted."""
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import errno

@@ -1,6 +1,4 @@
 """A server's flags: gflags' spellings, flag files as people write them, and what is refused."""
-from __future__ import annotations
-
 import random
 from pathlib import Path
 

@@ -1,6 +1,4 @@
 """Values of flags that mean something special to Kudu, or that Kudu accepts beyond what these servers support."""
-from __future__ import annotations
-
 import contextlib
 from pathlib import Path
 

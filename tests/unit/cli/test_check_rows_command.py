@@ -1,6 +1,4 @@
 """`local_replica check_rows`: how a file would be read for a tablet, and which rows could not."""
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,6 +1,4 @@
 """Each offline command that checks, compares or verifies notices many unrelated corruptions of what it vouches for."""
-from __future__ import annotations
-
 import shutil
 from collections.abc import Callable
 from pathlib import Path

@@ -1,6 +1,4 @@
 """Signals end a command only after it has undone its changes."""
-from __future__ import annotations
-
 import signal
 import subprocess
 import sys

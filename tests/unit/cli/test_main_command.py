@@ -1,6 +1,4 @@
 """The command as a process: what it imports, what it prints, which code it exits with."""
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,6 +1,4 @@
 """`local_replica delete`, `copy_from_local` and `cmeta`, and the dry run of `fs update_dirs`, on a stopped server."""
-from __future__ import annotations
-
 import shutil
 import time
 from typing import NamedTuple

@@ -1,6 +1,4 @@
 """What commands for clusters read from their arguments: tables, values, patterns, names of clusters."""
-from __future__ import annotations
-
 import json
 from decimal import Decimal
 from pathlib import Path

@@ -1,6 +1,4 @@
 """What the command does to start quickly reaches no program that only imports the package."""
-from __future__ import annotations
-
 import subprocess
 import sys
 

@@ -1,6 +1,4 @@
 """`kudu-storage replay`: what scripts rely on."""
-from __future__ import annotations
-
 import json
 import shutil
 import subprocess

@@ -1,6 +1,4 @@
 """`kudu-storage replay FOLDER` finds what belongs to a tablet, or names the directories that have it."""
-from __future__ import annotations
-
 import json
 import shutil
 from pathlib import Path

@@ -1,6 +1,4 @@
 """`replay --fs_data_dirs`, `local_replica export` and `dump rowset` over a stopped server's directory."""
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

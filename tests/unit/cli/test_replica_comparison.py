@@ -1,6 +1,4 @@
 """`local_replica compare`: equal replicas, and each way in which they are not."""
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterable
 from pathlib import Path

@@ -1,6 +1,4 @@
 """`local_replica info`: rowset layout, anchors, and what maintenance would do, of stopped servers."""
-from __future__ import annotations
-
 import json
 import shutil
 from pathlib import Path

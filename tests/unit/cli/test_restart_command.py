@@ -1,6 +1,4 @@
 """The operator's command and the names of servers in `cluster rolling_restart`."""
-from __future__ import annotations
-
 import asyncio
 import os
 import select

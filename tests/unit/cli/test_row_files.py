@@ -1,6 +1,4 @@
 """Where the rows of replay, local_replica export and wal export go: a file is what its name says, or is refused."""
-from __future__ import annotations
-
 import csv
 import errno
 import io

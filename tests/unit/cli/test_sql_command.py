@@ -1,6 +1,4 @@
 """`kudu-storage sql`: its sources, its formats, scripts and the prompt."""
-from __future__ import annotations
-
 import datetime
 import io
 import json

@@ -1,6 +1,4 @@
 """`kudu-storage sql`: script files, line numbers, dot commands, completion and writes."""
-from __future__ import annotations
-
 import io
 import json
 import os

@@ -1,6 +1,4 @@
 """The tools read a log that is written meanwhile: a healthy one has no corruption, a corrupt one has."""
-from __future__ import annotations
-
 import io
 import os
 import threading

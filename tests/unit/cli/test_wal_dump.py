@@ -1,6 +1,4 @@
 """`wal dump`: options, streams, and what is printed before an error."""
-from __future__ import annotations
-
 import io
 from pathlib import Path
 from typing import Any

@@ -1,6 +1,4 @@
 """`wal grep` and `wal export`: the right operations, the right outcomes."""
-from __future__ import annotations
-
 import csv
 import io
 import json

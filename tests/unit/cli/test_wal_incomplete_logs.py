@@ -1,6 +1,4 @@
 """No `wal` command passes over a part of a log silently, and none finds fault with a log that is only being written."""
-from __future__ import annotations
-
 import base64
 import csv
 import io

@@ -1,6 +1,4 @@
 """The pure parts of the client: addresses, predicates on the wire, tablets that a scan leaves out, what errors mean."""
-from __future__ import annotations
-
 import asyncio
 import math
 import random

@@ -1,6 +1,4 @@
 """What is said of a cluster's health for responses that no real cluster gives at will."""
-from __future__ import annotations
-
 import asyncio
 from types import SimpleNamespace
 from typing import Any

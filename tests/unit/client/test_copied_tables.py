@@ -1,6 +1,4 @@
 """What a copy of a table is made of: columns with the first one's ids, and partitions."""
-from __future__ import annotations
-
 import pytest
 
 from kudu_storage._native.rows import generated_block

@@ -1,6 +1,4 @@
 """The doctor's diagnosis of made-up surveys, and how it is printed."""
-from __future__ import annotations
-
 import random
 import subprocess
 from dataclasses import replace

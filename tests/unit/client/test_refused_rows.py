@@ -1,6 +1,4 @@
 """Errors of refused rows name their keys, whatever the keys are of."""
-from __future__ import annotations
-
 import pytest
 
 from kudu_storage._native.rows import RowBatch

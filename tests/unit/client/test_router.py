@@ -1,6 +1,4 @@
 """Rows to tablets, natively, held against the slow form in schema/partition.py."""
-from __future__ import annotations
-
 import random
 from array import array
 from itertools import pairwise, product

@@ -1,6 +1,4 @@
 """The native RPC for one key. Its oracles are protobuf and the decoder of scans."""
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,6 +1,4 @@
 """An event loop that threads drive in turn."""
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

@@ -1,6 +1,4 @@
 """A predicate is refused once its column has been replaced by one that would read its values differently."""
-from __future__ import annotations
-
 import pickle
 from collections.abc import Callable, Iterator
 from pathlib import Path

@@ -1,6 +1,4 @@
 """Cells as text and values. The expected texts are what the real tool prints for these cells."""
-from __future__ import annotations
-
 import json
 import math
 import struct

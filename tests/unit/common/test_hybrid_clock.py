@@ -1,6 +1,4 @@
 """The hybrid clock, on a machine's clock that the test sets."""
-from __future__ import annotations
-
 import inspect
 import sys
 from collections.abc import Callable, Iterator

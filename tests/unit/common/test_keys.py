@@ -1,6 +1,4 @@
 """Encoded keys: round trip, order, and the bytes of Kudu's own rules."""
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,6 +1,4 @@
 """The arithmetic of majorities and of exponential backoff."""
-from __future__ import annotations
-
 from kudu_storage.common.backoff import backoff_s, doubled_s
 from kudu_storage.common.majority import is_majority, majority_size
 

@@ -1,6 +1,4 @@
 """Predicates as people write them: joined by &, and never taken for true or false."""
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Any
 

@@ -1,6 +1,4 @@
 """Our message schemas against those that real containers carry (each describes its type and all that it imports)."""
-from __future__ import annotations
-
 import ast
 import gc
 import subprocess

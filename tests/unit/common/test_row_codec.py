@@ -1,6 +1,4 @@
 """Row operations of a write request: what each kind decodes to, and what is refused."""
-from __future__ import annotations
-
 import contextlib
 import random
 from dataclasses import replace

@@ -1,6 +1,4 @@
 """Tables described with kudu-python's names, and what is refused, by column."""
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from decimal import Decimal

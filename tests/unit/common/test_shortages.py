@@ -1,6 +1,4 @@
 """Shortages are recognized through the causes of an error."""
-from __future__ import annotations
-
 import errno
 
 import pytest

@@ -1,6 +1,4 @@
 """The package's tasks never begin eagerly, and shielded work outlives a cancelled caller."""
-from __future__ import annotations
-
 import asyncio
 import gc
 

@@ -1,6 +1,4 @@
 """Every option that takes a duration or a size accepts the same spellings."""
-from __future__ import annotations
-
 from datetime import timedelta
 
 import click

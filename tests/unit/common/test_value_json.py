@@ -1,6 +1,4 @@
 """Plain data and exceptions arrive in another process as they were sent, and decoding runs no foreign code."""
-from __future__ import annotations
-
 import contextlib
 import errno
 import inspect

@@ -1,6 +1,4 @@
 """Tables in servers' directories: which are found, which replicas are read, and what is refused."""
-from __future__ import annotations
-
 import os
 import shutil
 from dataclasses import replace

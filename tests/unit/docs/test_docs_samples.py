@@ -6,8 +6,6 @@ of them is what that one prints, with `...` for what differs from run to run. A 
 Where a library is not installed that a block needs, all blocks under the same heading are left out.
 With --embedded, so are those under a heading whose samples need a replica or a cluster.
 """
-from __future__ import annotations
-
 import contextlib
 import importlib.util
 import io

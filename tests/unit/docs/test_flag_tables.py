@@ -1,6 +1,4 @@
 """The generated reference page of the servers' flags."""
-from __future__ import annotations
-
 import re
 import runpy
 from pathlib import Path

@@ -1,6 +1,4 @@
 """The README's picture shows the figures of bench/README.md. `python bench picture` draws it again."""
-from __future__ import annotations
-
 import importlib
 import sys
 from pathlib import Path

@@ -1,6 +1,4 @@
 """docs/reference/protocols.md lists the differences between the tables' signatures. Run this file to print the list."""
-from __future__ import annotations
-
 import inspect
 from collections import defaultdict
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Rows that find no space for a moment: what is written is their beginning, and nothing newer goes before them. Writers
 in a child of a fork."""
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

@@ -1,6 +1,4 @@
 """What an AsyncTablet promises beyond the suite for all tables: it batches, keeps order, and never blocks the loop."""
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import gc

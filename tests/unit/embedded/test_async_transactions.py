@@ -1,6 +1,4 @@
 """The transactions of an AsyncTablet: they are serializable among tasks, and no mistake or cancellation hangs."""
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import time

@@ -1,6 +1,4 @@
 """What goes from process to process, or is copied: rows, results, operations and errors arrive with all they had."""
-from __future__ import annotations
-
 import concurrent.futures
 import copy
 import inspect

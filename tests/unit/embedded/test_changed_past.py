@@ -1,6 +1,4 @@
 """Collected history stays collected, and a change stream notices that its tablet was replaced by an older copy."""
-from __future__ import annotations
-
 import shutil
 
 import pytest

@@ -1,6 +1,4 @@
 """Conditions, increments, version columns and transactions give what a plain model gives, also in a guest."""
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import errno

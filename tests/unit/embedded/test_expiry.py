@@ -1,6 +1,4 @@
 """Rows expire by a time column, and no others are deleted."""
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

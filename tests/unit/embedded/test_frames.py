@@ -1,6 +1,4 @@
 """Frames as programs have them: the same values are stored, or refused in words; what comes out goes in again."""
-from __future__ import annotations
-
 import datetime
 from collections.abc import Iterator
 from decimal import Decimal

@@ -1,6 +1,4 @@
 """A COMMIT waits for the next operation, and no reader of the tablet's files can tell by the rows."""
-from __future__ import annotations
-
 import contextlib
 import errno
 import functools

@@ -1,6 +1,4 @@
 """Values as programs have them, in single rows and predicates of a tablet and of the client: right, or refused."""
-from __future__ import annotations
-
 import datetime
 import random
 import struct

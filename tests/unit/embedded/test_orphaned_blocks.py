@@ -1,6 +1,4 @@
 """Which blocks an opening deletes: those that a step of a tablet here left when it was cut short, and no others."""
-from __future__ import annotations
-
 import logging
 import shutil
 from collections.abc import Callable

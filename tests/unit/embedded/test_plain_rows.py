@@ -1,6 +1,4 @@
 """Tuples and dicts are written without a WriteOperation, with the results and errors of any other record."""
-from __future__ import annotations
-
 import collections
 import itertools
 

@@ -1,6 +1,4 @@
 """What was read stays as it was read, whatever the machine's clock does while the tablet is closed."""
-from __future__ import annotations
-
 import os
 import shutil
 import time

@@ -1,6 +1,4 @@
 """`repair` in place: what it keeps, what it refuses, and that it can be repeated after a kill at any point."""
-from __future__ import annotations
-
 import itertools
 import os
 import shutil

@@ -1,6 +1,4 @@
 """Operations that sessions took and nobody flushed: written when the tablet is closed, or told with their number."""
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import errno

@@ -1,6 +1,4 @@
 """A call of a session that threads share succeeds only if its operations are written."""
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import errno

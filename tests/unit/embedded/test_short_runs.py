@@ -1,6 +1,4 @@
 """Programs that open a log or tablet, write once and end, before background maintenance has a turn."""
-from __future__ import annotations
-
 import errno
 import os
 import shutil

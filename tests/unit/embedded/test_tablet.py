@@ -1,6 +1,4 @@
 """An embedded tablet: sessions, scans, snapshots, reopening, and what it refuses."""
-from __future__ import annotations
-
 import asyncio
 import datetime
 import gc

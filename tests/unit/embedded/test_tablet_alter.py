@@ -1,6 +1,4 @@
 """Schema changes of an embedded tablet: what is refused, what writers, scans and the log see of them."""
-from __future__ import annotations
-
 import asyncio
 import threading
 import time

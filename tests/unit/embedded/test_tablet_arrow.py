@@ -1,6 +1,4 @@
 """Rows from Arrow streams: every type and layout there and back, and what is refused."""
-from __future__ import annotations
-
 import datetime
 from collections.abc import Iterator
 from decimal import Decimal

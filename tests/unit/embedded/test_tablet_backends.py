@@ -1,6 +1,4 @@
 """What programs see of `Tablet` is the same with each backend: signatures, subclasses, refusals and pickles."""
-from __future__ import annotations
-
 import inspect
 import weakref
 

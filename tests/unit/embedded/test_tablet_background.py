@@ -1,6 +1,4 @@
 """Background maintenance, the default of every tablet: leaving, forks, faults, memory at its budget."""
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import errno

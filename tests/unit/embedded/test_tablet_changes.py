@@ -1,6 +1,4 @@
 """The change stream of an embedded tablet, its checkpoints, and the work that its diff scans do."""
-from __future__ import annotations
-
 import asyncio
 import base64
 import datetime

@@ -1,6 +1,4 @@
 """Tablets whose blocks lie in several data directories, and what becomes of them when one is full, fails or is gone."""
-from __future__ import annotations
-
 import errno
 import json
 import os

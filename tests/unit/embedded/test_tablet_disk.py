@@ -1,6 +1,4 @@
 """Tablets on disk, claim by claim: what COMMITs name, what anchors hold, what open scans keep, what plans say."""
-from __future__ import annotations
-
 import random
 import threading
 from collections.abc import Callable, Iterator

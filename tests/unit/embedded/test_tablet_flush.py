@@ -2,8 +2,6 @@
 
 More histories run with more effort (effort.py); the seed of one that fails is in its name.
 """
-from __future__ import annotations
-
 import os
 import random
 import shutil

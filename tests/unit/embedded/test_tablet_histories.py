@@ -1,6 +1,4 @@
 """Random histories of a tablet against a plain model: verbs, snapshots, reopening, lost COMMITs, killed processes."""
-from __future__ import annotations
-
 import random
 import signal
 import subprocess

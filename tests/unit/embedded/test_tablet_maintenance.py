@@ -1,6 +1,4 @@
 """Tablets in the care of a scheduler: what it plans happens, and rows stay what they are."""
-from __future__ import annotations
-
 import gc
 import random
 import threading

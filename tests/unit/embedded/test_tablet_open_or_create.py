@@ -1,6 +1,4 @@
 """Tablet.open(create=schema): the table is made once, and opened from then on."""
-from __future__ import annotations
-
 import os
 import shutil
 from pathlib import Path

@@ -1,6 +1,4 @@
 """Opening a tablet whose log has operations without a COMMIT, and others behind them with theirs, over flushed rows."""
-from __future__ import annotations
-
 import random
 from pathlib import Path
 

@@ -1,6 +1,4 @@
 """What bootstrap finds when a tablet's rows are partly in its rowsets and partly in its log."""
-from __future__ import annotations
-
 import errno
 from concurrent.futures import ThreadPoolExecutor
 

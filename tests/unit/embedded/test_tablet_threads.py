@@ -1,6 +1,4 @@
 """Writers, scans and lookups of one tablet in many threads: batches are seen whole, and snapshots never change."""
-from __future__ import annotations
-
 import random
 import threading
 from collections.abc import Callable

@@ -1,6 +1,4 @@
 """A tablet opened with read_only=True: a fixed view of files that another process may write, or no process can."""
-from __future__ import annotations
-
 import contextlib
 import datetime
 import os

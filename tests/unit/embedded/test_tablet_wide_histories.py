@@ -4,8 +4,6 @@ rewritten.
 
 More of them run with more effort (effort.py), from KUDU_STORAGE_FIRST_SEED on; a seed that fails is in its name.
 """
-from __future__ import annotations
-
 import os
 import random
 import shutil

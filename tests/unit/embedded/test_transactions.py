@@ -1,6 +1,4 @@
 """A transaction beside other threads, other calls of its own thread, close() and a change of the owner."""
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import gc

@@ -1,6 +1,4 @@
 """Logs and tablets under an ordinary user's permissions, in other locales, under gevent, and while the program ends."""
-from __future__ import annotations
-
 import contextlib
 import os
 import subprocess

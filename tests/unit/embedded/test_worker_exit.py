@@ -1,6 +1,4 @@
 """A worker of `multiprocessing` writes all that it has queued when it ends, however it was started."""
-from __future__ import annotations
-
 import subprocess
 import sys
 

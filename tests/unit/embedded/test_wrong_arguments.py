@@ -1,6 +1,4 @@
 """Arguments of a wrong type are refused where they enter, by this package's errors, and leave nothing behind."""
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any

@@ -1,6 +1,4 @@
 """Records: their layout, their versions, and the files that release 0.6.0 wrote in their place."""
-from __future__ import annotations
-
 import base64
 import json
 import random

@@ -1,6 +1,4 @@
 """The table of files is complete and true, and all who read a log agree on the verdict about its files."""
-from __future__ import annotations
-
 import asyncio
 import itertools
 import re

@@ -1,6 +1,4 @@
 """Which directories and names belong to a tablet, and which roots the real tool's flags mean."""
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,6 +1,4 @@
 """Directories that are in use are locked; a child of a fork has no part in that, however it was made."""
-from __future__ import annotations
-
 import contextlib
 import errno
 import fcntl

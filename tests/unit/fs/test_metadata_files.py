@@ -1,6 +1,4 @@
 """Consensus metadata, superblocks and instance files: what is read, what is refused, what is written."""
-from __future__ import annotations
-
 import pickle
 from pathlib import Path
 from typing import Any

@@ -1,6 +1,4 @@
 """Beside corrupt or unreadable files, neither opening nor a repair frees a block that a tablet may need."""
-from __future__ import annotations
-
 import errno
 import os
 import shutil

@@ -1,6 +1,4 @@
 """Under the usual umask, other users can read no rows in anything new, and the group can."""
-from __future__ import annotations
-
 import asyncio
 import os
 import stat

@@ -1,6 +1,4 @@
 """Files that are there whole or not at all, and what is known before the work."""
-from __future__ import annotations
-
 import errno
 import os
 import stat

@@ -1,6 +1,4 @@
 """Root does not write into a service user's directories."""
-from __future__ import annotations
-
 import asyncio
 import os
 import pwd

@@ -1,6 +1,4 @@
 """Bulk writes give way to logs that writers wait for, and only to those."""
-from __future__ import annotations
-
 import errno
 import math
 import os

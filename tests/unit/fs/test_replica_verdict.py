@@ -1,6 +1,4 @@
 """The verdict on a replica's files is safe for every combination of their states, and its record survives faults."""
-from __future__ import annotations
-
 import errno
 import itertools
 import json

@@ -1,6 +1,4 @@
 """Files are set aside also if they are on another file system than their root."""
-from __future__ import annotations
-
 import errno
 import os
 from pathlib import Path

@@ -1,6 +1,4 @@
 """The cipher beside the package `cryptography`, and the parsers of headers and keys."""
-from __future__ import annotations
-
 import base64
 import contextlib
 import random

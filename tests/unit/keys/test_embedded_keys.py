@@ -1,6 +1,4 @@
 """`key=` of Log, Tablet and RaftReplica."""
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import shutil

@@ -1,6 +1,4 @@
 """The offline tools on encrypted directories, the servers' flags, and the KMS."""
-from __future__ import annotations
-
 import os
 import shutil
 from pathlib import Path

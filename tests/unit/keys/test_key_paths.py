@@ -1,6 +1,4 @@
 """What a key rotation finds on disk, such as broken links and readers, and a key in place of its file's name."""
-from __future__ import annotations
-
 import base64
 import errno
 import os

@@ -1,6 +1,4 @@
 """Commands and files that hold secrets are read within limits, and their failures name the cause."""
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

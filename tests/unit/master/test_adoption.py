@@ -1,6 +1,4 @@
 """Which tablets a rebuilt table adopts, and what the decision costs."""
-from __future__ import annotations
-
 import pytest
 
 from kudu_servers.master.leader.adoption import _adoption

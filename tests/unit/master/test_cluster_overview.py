@@ -1,6 +1,4 @@
 """What a master's first page makes of heartbeats, mostly those of simulated tablet servers."""
-from __future__ import annotations
-
 import asyncio
 import json
 from contextlib import AsyncExitStack, asynccontextmanager

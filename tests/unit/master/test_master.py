@@ -1,6 +1,4 @@
 """Masters in this process: with tablet servers, among themselves, and with what is wrong around them."""
-from __future__ import annotations
-
 import contextlib
 import errno
 import random

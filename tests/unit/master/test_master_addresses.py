@@ -1,6 +1,4 @@
 """How the master and tablet servers in this process handle new addresses, and copies of a server's directories."""
-from __future__ import annotations
-
 import asyncio
 import shutil
 from pathlib import Path

@@ -1,6 +1,4 @@
 """Tablet servers follow the masters' Raft configuration, whatever their flag says."""
-from __future__ import annotations
-
 import asyncio
 import shutil
 from pathlib import Path

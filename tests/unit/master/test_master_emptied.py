@@ -1,6 +1,4 @@
 """Masters that have lost their catalog: they found no second cluster, and the survivor's catalog stays intact."""
-from __future__ import annotations
-
 import asyncio
 import logging
 import re

@@ -1,6 +1,4 @@
 """The master places no new replicas on a tablet server whose disk is down to its reserve."""
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

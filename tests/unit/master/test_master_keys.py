@@ -1,6 +1,4 @@
 """Masters in this process: when they make keys, whom they give tokens and certificates, and what outlasts a leader."""
-from __future__ import annotations
-
 import asyncio
 import errno
 import ssl

@@ -1,6 +1,4 @@
 """Changes of membership that an operator has begun are finished, and running clients follow them."""
-from __future__ import annotations
-
 from functools import partial
 from pathlib import Path
 

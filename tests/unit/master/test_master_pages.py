@@ -1,6 +1,4 @@
 """A master's pages and metrics, of a cluster in this process."""
-from __future__ import annotations
-
 import asyncio
 import json
 import ssl

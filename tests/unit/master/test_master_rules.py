@@ -1,6 +1,4 @@
 """A master's decisions about replicas. What it makes of tables is held against a real master in tests/interop."""
-from __future__ import annotations
-
 import itertools
 from collections import Counter
 from random import Random

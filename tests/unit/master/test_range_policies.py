@@ -1,6 +1,4 @@
 """The planner of range policies, and the master's rules for setting them."""
-from __future__ import annotations
-
 import itertools
 import random
 from datetime import UTC, datetime

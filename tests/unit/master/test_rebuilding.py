@@ -1,6 +1,4 @@
 """`master unsafe_rebuild`: what it concludes from replicas that disagree, and what a power cut leaves."""
-from __future__ import annotations
-
 import pytest
 from support.effort import some
 from support.files.crash_disk import CrashedDirectory, each_state, fates

@@ -1,6 +1,4 @@
 """The chunks of arenas: they are counted, recycled on request, and otherwise returned to the kernel."""
-from __future__ import annotations
-
 import gc
 import struct
 

@@ -1,6 +1,4 @@
 """Numbers of Arrow's types as cells: the native conversion against the Python one, value by value."""
-from __future__ import annotations
-
 import random
 import struct
 from decimal import Decimal

@@ -1,6 +1,4 @@
 """Blocks as an Arrow C stream, held against pyarrow; and the buffers' lives: who holds them, who lets go, when."""
-from __future__ import annotations
-
 import ctypes
 import gc
 import threading

@@ -1,6 +1,4 @@
 """A native object that `__new__` alone made is refused, or raises when it is used. It never crashes the interpreter."""
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -1,6 +1,4 @@
 """Streams of blocks merged by primary key."""
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator, Sequence
 

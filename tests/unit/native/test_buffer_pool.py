@@ -1,6 +1,4 @@
 """Buffers of blocks that are kept for later blocks: bounded, never two blocks' at once, harmless across a fork."""
-from __future__ import annotations
-
 import os
 import pickle
 import threading

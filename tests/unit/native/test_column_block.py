@@ -1,6 +1,4 @@
 """Column blocks: values in, the same values out; what does not fit is refused by column and row."""
-from __future__ import annotations
-
 import math
 import struct
 from datetime import datetime

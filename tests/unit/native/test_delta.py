@@ -1,6 +1,4 @@
 """The delta codec: bytes of real Kudu's delta files, written and read; hostile ones refused."""
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,6 +1,4 @@
 """Deltas laid over base columns give the rows of the slow twin, at any snapshot, batch by batch."""
-from __future__ import annotations
-
 import gc
 import struct
 import weakref

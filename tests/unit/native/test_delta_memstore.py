@@ -1,6 +1,4 @@
 """The delta store in memory: order, sizes, and readers beside a writer."""
-from __future__ import annotations
-
 import threading
 
 import pytest

@@ -1,6 +1,4 @@
 """Calls of a Disk that wait for the disk let other threads run."""
-from __future__ import annotations
-
 import os
 import threading
 from collections.abc import Callable

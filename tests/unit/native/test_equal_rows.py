@@ -1,6 +1,4 @@
 """Native comparison of blocks, against their rows as raw cells."""
-from __future__ import annotations
-
 from itertools import takewhile
 from typing import Any
 

@@ -1,6 +1,4 @@
 """Work that follows a callback of an event loop within the same turn."""
-from __future__ import annotations
-
 from functools import partial
 
 import pytest

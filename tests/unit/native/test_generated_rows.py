@@ -1,6 +1,4 @@
 """Made-up rows: the same from any row on, and what each type makes of a number."""
-from __future__ import annotations
-
 import datetime
 from decimal import Decimal
 

@@ -1,6 +1,4 @@
 """What becomes of a row operation, over the whole table of cases."""
-from __future__ import annotations
-
 import itertools
 from typing import NamedTuple
 

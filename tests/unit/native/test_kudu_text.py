@@ -1,6 +1,4 @@
 """Rows as Kudu prints them: the native writer against schema/cell_text.py, cell by cell."""
-from __future__ import annotations
-
 import locale
 import struct
 

@@ -1,6 +1,4 @@
 """A native object is copied and pickled whole, or refuses. Cython's own pickling takes a pointer to bytes for text."""
-from __future__ import annotations
-
 import copy
 import importlib
 import pickle

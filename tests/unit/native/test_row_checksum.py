@@ -1,6 +1,4 @@
 """The row checksum: against a plain calculation, and against what ksck said of the stored tables."""
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,6 +1,4 @@
 """The hash of rows: against a plain SipHash, and on the differences that Kudu's checksum misses."""
-from __future__ import annotations
-
 import struct
 from typing import Any
 

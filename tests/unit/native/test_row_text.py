@@ -1,6 +1,4 @@
 """Rows as JSON lines and CSV, read back by parsers that know nothing of us."""
-from __future__ import annotations
-
 import base64
 import csv as csv_module
 import io

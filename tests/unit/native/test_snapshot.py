@@ -1,6 +1,4 @@
 """Snapshots: which timestamps are applied."""
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,6 +1,4 @@
 """A group of nodes is an ordinary cluster for the doctor, SQL, change streams and backups, also under TLS."""
-from __future__ import annotations
-
 import pytest
 from support.commands import run_ours, succeeds
 from support.rpc.authority import Authority

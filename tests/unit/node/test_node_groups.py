@@ -1,6 +1,4 @@
 """Groups of nodes heal, grow, shrink and move by themselves, and a lost majority has one command."""
-from __future__ import annotations
-
 import logging
 import shutil
 import threading

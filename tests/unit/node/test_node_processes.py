@@ -1,6 +1,4 @@
 """Nodes in real processes: takeovers, forks, gunicorn, gevent, `node run`, and the end of the main thread."""
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

@@ -1,6 +1,4 @@
 """get_range() on a node's tables."""
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,6 +1,4 @@
 """A node's status under TLS."""
-from __future__ import annotations
-
 import time
 
 from support.rpc.dated_certificates import dated, rpc_flags

@@ -1,6 +1,4 @@
 """Metrics under Kudu's names: histograms, query parameters, and the counters that no ordinary workload moves."""
-from __future__ import annotations
-
 import asyncio
 import random
 from contextlib import asynccontextmanager

@@ -1,6 +1,4 @@
 """The parts on the memory page add up to the resident size."""
-from __future__ import annotations
-
 import pytest
 
 from kudu_servers.base.process_memory import Usage

@@ -1,6 +1,4 @@
 """A tablet server's pages, metrics and traces, read over HTTP from servers in this process."""
-from __future__ import annotations
-
 import asyncio
 import gc
 import json

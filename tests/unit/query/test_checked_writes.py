@@ -1,6 +1,4 @@
 """`dry_run` and `check_first` find a statement's failure before it has written a row."""
-from __future__ import annotations
-
 import pickle
 
 import pytest

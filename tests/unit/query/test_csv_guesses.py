@@ -1,6 +1,4 @@
 """A statement stores what a CSV file says, or fails with the option that settles DuckDB's guess."""
-from __future__ import annotations
-
 import ast
 import gzip
 import os

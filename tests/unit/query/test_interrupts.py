@@ -1,6 +1,4 @@
 """Ctrl-C reaches a connection although the main thread runs no signal handler."""
-from __future__ import annotations
-
 import os
 import signal
 import threading

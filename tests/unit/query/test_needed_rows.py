@@ -1,6 +1,4 @@
 """A scan leaves out the rows that a query does not need, and the result stays what DuckDB gives on all of them."""
-from __future__ import annotations
-
 import datetime
 import itertools
 import os

@@ -1,6 +1,4 @@
 """A query that reads a table twice gets the same rows in the same order, and the next query gets the new rows."""
-from __future__ import annotations
-
 import threading
 
 import pyarrow

@@ -1,6 +1,4 @@
 """A value means the same in SQL, in a session, in a frame and in an imported file."""
-from __future__ import annotations
-
 import contextlib
 import datetime
 from decimal import Decimal

@@ -1,6 +1,4 @@
 """A call of sql() reuses the connection of an earlier one only if nothing can tell."""
-from __future__ import annotations
-
 import copy
 import gc
 import subprocess

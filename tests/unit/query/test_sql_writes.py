@@ -1,6 +1,4 @@
 """INSERT, UPSERT, UPDATE and DELETE on a tablet."""
-from __future__ import annotations
-
 import contextlib
 import datetime
 import random

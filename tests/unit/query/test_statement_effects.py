@@ -1,6 +1,4 @@
 """A statement has its effect or is refused, and Ctrl-C ends it."""
-from __future__ import annotations
-
 import copy
 import os
 import pickle

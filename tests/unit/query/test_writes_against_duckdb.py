@@ -1,6 +1,4 @@
 """A statement leaves the same rows in a tablet as in one of DuckDB's own tables, whatever it reads."""
-from __future__ import annotations
-
 import itertools
 import json
 import os

@@ -3,8 +3,6 @@
 Bytes that are no message, frames that are too large and messages of other groups never come so far:
 test_transport_wire.py, test_rpc_framing.py, test_transport_krpc.py. Clocks: test_replica_clock.py.
 """
-from __future__ import annotations
-
 from dataclasses import replace
 from enum import Enum
 from typing import Any

@@ -1,6 +1,4 @@
 """The parts of the Raft core by themselves, against slow and obvious twins."""
-from __future__ import annotations
-
 import itertools
 
 import pytest

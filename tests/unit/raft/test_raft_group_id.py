@@ -1,6 +1,4 @@
 """A replica never mixes the log of one group with that of another group whose members have the same names."""
-from __future__ import annotations
-
 import os
 import shutil
 from pathlib import Path

@@ -1,6 +1,4 @@
 """Who may vote in a new directory: the questions of a first start, step by step. Stories are in tests/scenarios."""
-from __future__ import annotations
-
 from consensus.raft import effects as fx
 from consensus.raft.configuration import voters
 from consensus.raft.core import Raft

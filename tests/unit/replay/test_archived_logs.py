@@ -1,6 +1,4 @@
 """Rebuilds from an archive: logs of plain entries, several histories, keys, and the command's options."""
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -1,6 +1,4 @@
 """Rebuilds after what operators do, compared with a model: the right content or a refusal, never another."""
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,6 +1,4 @@
 """Which history a rebuild follows: truncations, copies, choices, opened backups, corruption and clocks."""
-from __future__ import annotations
-
 import json
 import os
 import shutil

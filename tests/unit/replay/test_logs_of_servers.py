@@ -1,6 +1,4 @@
 """Logs as real servers leave them, which our own tablets never do: all rows that a server would give are there."""
-from __future__ import annotations
-
 import logging
 import shutil
 from collections.abc import Callable

@@ -1,6 +1,4 @@
 """Tablets that are rebuilt with a new identity: from segments alone, or as of an earlier time."""
-from __future__ import annotations
-
 import json
 import shutil
 import time

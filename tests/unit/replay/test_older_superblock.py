@@ -1,6 +1,4 @@
 """A superblock that is older than its log: every reader gives the right rows, or says that it cannot."""
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

@@ -1,6 +1,4 @@
 """Rebuilds and backups in the places where services live, and who may read them."""
-from __future__ import annotations
-
 import itertools
 import os
 import shutil

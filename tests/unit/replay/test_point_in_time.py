@@ -1,6 +1,4 @@
 """Rebuilds from a backup and an archive, compared with a model: the rows of that time, or a refusal, never others."""
-from __future__ import annotations
-
 import os
 import pickle
 import shutil

@@ -1,6 +1,4 @@
 """Whole replicas written anew: the same rows at every time, the same operations after them; or a word why not."""
-from __future__ import annotations
-
 import errno
 import shutil
 from pathlib import Path

@@ -1,6 +1,4 @@
 """The reference replay gives the rows that real servers had: its proof before anything is held against it."""
-from __future__ import annotations
-
 import gzip
 import json
 import struct

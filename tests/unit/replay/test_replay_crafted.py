@@ -1,6 +1,4 @@
 """Orders of entries that a valid log may have and few have, and logs that only an attacker writes."""
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

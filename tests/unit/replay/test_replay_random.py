@@ -1,6 +1,4 @@
 """Replay of random histories gives the rows, snapshots and counts of the model that made them."""
-from __future__ import annotations
-
 import random
 from pathlib import Path
 

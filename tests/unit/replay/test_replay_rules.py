@@ -1,6 +1,4 @@
 """What follows what in a log, case by case."""
-from __future__ import annotations
-
 import pytest
 
 from kudu_storage._native.tablet import commit_verdict, replicate_verdict

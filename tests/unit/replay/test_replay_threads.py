@@ -1,6 +1,4 @@
 """A log that is long enough for its replay to map memory ahead and to take the checksum on several threads."""
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,6 +1,4 @@
 """Operations that wait for their COMMIT from chunk to chunk: what is kept of them, and what is read again."""
-from __future__ import annotations
-
 import random
 from pathlib import Path
 

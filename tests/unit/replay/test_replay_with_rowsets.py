@@ -1,6 +1,4 @@
 """Replay over flushed rowsets: pending operations, lost tails, and superblocks that contradict the log."""
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any

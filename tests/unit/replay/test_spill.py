@@ -1,6 +1,4 @@
 """A rebuild keeps to the memory budget, and what it has spilled gives the same rows and history."""
-from __future__ import annotations
-
 import itertools
 import random
 import shutil

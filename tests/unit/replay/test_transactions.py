@@ -1,6 +1,4 @@
 """Logs of a Kudu server that ran multi-row transactions: committed rows appear, at their commit timestamp."""
-from __future__ import annotations
-
 import shutil
 from contextlib import closing
 from dataclasses import replace

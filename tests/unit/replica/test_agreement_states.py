@@ -2,8 +2,6 @@
 
 A step applies an operation, delivers a peer's current report, or lets the leader go on. A diverged member is silent.
 """
-from __future__ import annotations
-
 import itertools
 import pickle
 import random

@@ -1,6 +1,4 @@
 """The fast path on real sockets and logs: that it is taken. tests/sim compares what it does with the core."""
-from __future__ import annotations
-
 import asyncio
 import errno
 import itertools

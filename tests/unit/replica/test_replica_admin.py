@@ -1,6 +1,4 @@
 """A client and the `raft` commands operate a running group, and a new group starts from its backup."""
-from __future__ import annotations
-
 import asyncio
 import json
 import os

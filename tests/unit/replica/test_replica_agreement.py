@@ -1,6 +1,4 @@
 """What a group has agreed on outlasts restarts and changes of code, and only members that really differ stop."""
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import errno

@@ -1,6 +1,4 @@
 """What callers give a replica: nothing is replicated for what cannot be meant."""
-from __future__ import annotations
-
 import array
 import asyncio
 import ctypes

@@ -1,6 +1,4 @@
 """State machines whose methods are asynchronous, slow, missing, or hit by their machine's errors lose no operation."""
-from __future__ import annotations
-
 import asyncio
 import errno
 import functools

@@ -1,6 +1,4 @@
 """The pace of a peer that is far behind, in virtual time."""
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,6 +1,4 @@
 """consensus.connect() applies each request once through failovers, and any member serves linearizable reads."""
-from __future__ import annotations
-
 import asyncio
 import random
 import subprocess

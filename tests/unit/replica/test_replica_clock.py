@@ -1,6 +1,4 @@
 """What a replica does about peers whose clocks are wrong. The clock itself: test_hybrid_clock.py."""
-from __future__ import annotations
-
 import time
 from collections.abc import Awaitable, Callable
 from dataclasses import replace

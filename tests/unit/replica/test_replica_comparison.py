@@ -1,6 +1,4 @@
 """Members compare the outcomes of their operations, and one that differs stops before it serves its state."""
-from __future__ import annotations
-
 import asyncio
 import errno
 import json

@@ -1,6 +1,4 @@
 """No change of code stops a member, however it rejoins its group, and a group keeps the database that it began with."""
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

@@ -1,6 +1,4 @@
 """Directories of replicas, made while others make the same."""
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

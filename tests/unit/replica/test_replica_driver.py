@@ -1,6 +1,4 @@
 """The driver on fake ports: effects in order, nothing told before it is durable, a failed disk ends all."""
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any

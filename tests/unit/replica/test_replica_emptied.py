@@ -1,6 +1,4 @@
 """Replicas that start without their files: a group's first start, and members that lost them."""
-from __future__ import annotations
-
 import asyncio
 import shutil
 from pathlib import Path

@@ -1,6 +1,4 @@
 """What a replica says of peers that it cannot use, and of a leader that is silent."""
-from __future__ import annotations
-
 import asyncio
 import logging
 import socket

@@ -1,6 +1,4 @@
 """What a replica tells the program around it and its remote callers, and what it leaves to forked children."""
-from __future__ import annotations
-
 import asyncio
 import subprocess
 import sys

@@ -1,6 +1,4 @@
 """The log port on a real log whose writes wait for the test: what is read, reported and thrown away when."""
-from __future__ import annotations
-
 import asyncio
 import errno
 import itertools

@@ -1,6 +1,4 @@
 """A group continues after the loss of its majority or of all members, in a term that it has not used."""
-from __future__ import annotations
-
 import asyncio
 import random
 import shlex

@@ -1,6 +1,4 @@
 """Who belongs to a group and where: what may be asked for, what is believed, and what a change leads to."""
-from __future__ import annotations
-
 import asyncio
 from dataclasses import replace
 from pathlib import Path

@@ -1,6 +1,4 @@
 """A replica's status and metrics, through its ASGI and WSGI applications."""
-from __future__ import annotations
-
 import asyncio
 import json
 from concurrent.futures import ThreadPoolExecutor

@@ -1,6 +1,4 @@
 """A DiskStateMachine gets each operation once across restarts, and its snapshots are directories."""
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -1,6 +1,4 @@
 """A healthy majority serves, and only one: with removed members, a stalled state machine, or a busy program."""
-from __future__ import annotations
-
 import asyncio
 import json
 import shutil

@@ -1,6 +1,4 @@
 """A power loss leaves a stale manifest, beside which a member must still tell corruption from a torn tail."""
-from __future__ import annotations
-
 import asyncio
 import dataclasses
 import random

@@ -1,6 +1,4 @@
 """`/status`, `ready()` and a client's `status()` agree on whether a member is ready, and on who is a member."""
-from __future__ import annotations
-
 import asyncio
 import json
 import re

@@ -1,6 +1,4 @@
 """Who waits for what before a read is served."""
-from __future__ import annotations
-
 import asyncio
 
 from consensus.member.reads import Reads

@@ -1,6 +1,4 @@
 """A member with corrupt files helps no election that loses operations (R17), and its peers refill it."""
-from __future__ import annotations
-
 import asyncio
 import os
 import random

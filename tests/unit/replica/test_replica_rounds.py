@@ -1,6 +1,4 @@
 """What proposers are told: once each, and nothing certain before it is."""
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

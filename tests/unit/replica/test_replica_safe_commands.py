@@ -1,6 +1,4 @@
 """No command makes a working group unavailable, and none calls a group healthy that does not work."""
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,6 +1,4 @@
 """A member outlasts a shortage of space or descriptors, and leaves no copies of its state behind."""
-from __future__ import annotations
-
 import errno
 import os
 import shutil

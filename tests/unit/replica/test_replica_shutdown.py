@@ -1,6 +1,4 @@
 """Replicas that end at awkward moments: while they start, while an operation is half applied, twice, or half-way."""
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -1,6 +1,4 @@
 """A leader serves while a majority logs its operations, however slowly the followers apply them."""
-from __future__ import annotations
-
 import asyncio
 import contextlib
 

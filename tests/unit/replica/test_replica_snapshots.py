@@ -1,6 +1,4 @@
 """The snapshot's file: whole or refused."""
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,6 +1,4 @@
 """Calls of a replica from where they could never end, and those for threads."""
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Callable

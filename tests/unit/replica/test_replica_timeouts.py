@@ -1,6 +1,4 @@
 """Proposals' timeouts on a clock that does not wait."""
-from __future__ import annotations
-
 import asyncio
 
 from support.virtual_time import run

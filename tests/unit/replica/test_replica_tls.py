@@ -1,6 +1,4 @@
 """With Tls, a group serves only certificates of its CA, and takes Raft's messages only from members."""
-from __future__ import annotations
-
 import ipaddress
 import ssl
 import time

@@ -1,6 +1,4 @@
 """A tablet without a running replica, as its peers see it over a real connection."""
-from __future__ import annotations
-
 import asyncio
 import shutil
 from collections.abc import AsyncIterator

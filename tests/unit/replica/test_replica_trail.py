@@ -1,6 +1,4 @@
 """The trail that a replica leaves: what it has when it was killed, how large it gets, and how the command shows it."""
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import errno

@@ -1,6 +1,4 @@
 """When an applier takes its turns, by a clock that only apply() moves."""
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import pytest

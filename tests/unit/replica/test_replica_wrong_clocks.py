@@ -1,6 +1,4 @@
 """Groups whose machines' clocks are wrong, or are set right: they go on writing, and all apply."""
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Awaitable, Callable

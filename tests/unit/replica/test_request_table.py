@@ -1,6 +1,4 @@
 """The table of requests applies each at most once, within its bounds, and decides alike on every member."""
-from __future__ import annotations
-
 import contextlib
 import random
 

@@ -1,6 +1,4 @@
 """Dates and times as text. Python's calendar is the measure."""
-from __future__ import annotations
-
 import datetime
 
 import pytest

@@ -1,6 +1,4 @@
 """Files as pandas and Spark write them: numbers for dates, no rows at all, and directories of Parquet files."""
-from __future__ import annotations
-
 import datetime
 import zoneinfo
 from decimal import Decimal

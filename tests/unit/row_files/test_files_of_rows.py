@@ -1,6 +1,4 @@
 """Files of rows as people really have them: the same rows as the clean file, or an error that names the cause."""
-from __future__ import annotations
-
 import datetime
 import gzip
 import json

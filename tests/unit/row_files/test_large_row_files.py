@@ -1,6 +1,4 @@
 """Files above the first MiB: questions that later rows settle, encodings that later bytes tell, pipes, memory."""
-from __future__ import annotations
-
 import contextlib
 import gzip
 import os

@@ -1,7 +1,5 @@
 """Numbers as text: read to the last digit, and rounded once to the nearest float. Python's own float() is the
 measure."""
-from __future__ import annotations
-
 import math
 import struct
 from decimal import Decimal, localcontext

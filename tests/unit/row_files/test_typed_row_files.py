@@ -1,6 +1,4 @@
 """Parquet and Arrow files as files of rows: the table's names, its types, and errors that name the file."""
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

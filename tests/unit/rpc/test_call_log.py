@@ -1,6 +1,4 @@
 """What an RPC server remembers of its calls, and the histograms that it and a log count in."""
-from __future__ import annotations
-
 import asyncio
 
 from support.waiting import in_loop

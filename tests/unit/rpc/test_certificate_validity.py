@@ -1,6 +1,4 @@
 """Reading when certificates expire, and which of a bundle's CAs matter."""
-from __future__ import annotations
-
 from contextlib import suppress
 
 import pytest

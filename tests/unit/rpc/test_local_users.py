@@ -1,6 +1,4 @@
 """Without TLS, a server listens only on the loopback, and admits only its own user and root."""
-from __future__ import annotations
-
 import asyncio
 import os
 import socket

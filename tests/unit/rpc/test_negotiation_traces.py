@@ -1,6 +1,4 @@
 """--rpc_trace_negotiation: a server logs how each connection authenticated, or why it was rejected."""
-from __future__ import annotations
-
 import logging
 
 import pytest

@@ -1,6 +1,4 @@
 """The client's side of a connection, on a clock that does not wait."""
-from __future__ import annotations
-
 import asyncio
 import copy
 import pickle

@@ -1,6 +1,4 @@
 """The native path of a call: it runs no Python, and it stands what callers and handlers do to it."""
-from __future__ import annotations
-
 import asyncio
 import gc
 import math

@@ -1,6 +1,4 @@
 """The native short cuts of framing: they say what protobuf and the long way say, or nothing."""
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

@@ -1,6 +1,4 @@
 """Frames: limits before memory, views of what was received, no copies of what is large."""
-from __future__ import annotations
-
 import struct
 
 import pytest

@@ -1,6 +1,4 @@
 """Negotiation, both sides: the transcript of a good one, and what is refused, with what advice."""
-from __future__ import annotations
-
 import sys
 from typing import Any
 

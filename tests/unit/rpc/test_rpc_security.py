@@ -1,6 +1,4 @@
 """A client's TLS, tokens and policies, against a server driven by hand. The clock does not wait."""
-from __future__ import annotations
-
 import asyncio
 import socket
 import ssl

@@ -1,6 +1,4 @@
 """The server's side of a connection, and the server, on a clock that does not wait."""
-from __future__ import annotations
-
 import asyncio
 import socket
 from typing import Any

@@ -1,6 +1,4 @@
 """A channel replaces a connection that has gone silent and resolves its host name again, but keeps healthy calls."""
-from __future__ import annotations
-
 import asyncio
 import socket
 import threading

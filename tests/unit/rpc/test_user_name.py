@@ -1,6 +1,4 @@
 """The name by which a process is known to servers."""
-from __future__ import annotations
-
 import os
 import pwd
 

@@ -1,6 +1,4 @@
 """The scrub of a RaftReplica."""
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -1,6 +1,4 @@
 """The scrub of embedded logs and tablets, and the command."""
-from __future__ import annotations
-
 import errno
 import gc
 import mmap

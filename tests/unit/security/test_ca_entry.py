@@ -1,6 +1,4 @@
 """Who accepts whom while the cluster's CA is renewed and rotated, in real handshakes."""
-from __future__ import annotations
-
 import random
 import time
 from itertools import permutations

@@ -1,6 +1,4 @@
 """Signing keys over time, and what the CA signs."""
-from __future__ import annotations
-
 import time
 
 import pytest

@@ -1,6 +1,4 @@
 """Policy files, and what their grants allow."""
-from __future__ import annotations
-
 import contextlib
 import fnmatch
 import itertools

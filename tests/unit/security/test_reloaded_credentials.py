@@ -1,6 +1,4 @@
 """A running server follows its credential files."""
-from __future__ import annotations
-
 import asyncio
 import json
 import ssl

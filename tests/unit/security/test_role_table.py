@@ -1,7 +1,5 @@
 """Each RPC, command and page has a row in support/servers/roles.txt, so none is added without deciding who may use it.
 """
-from __future__ import annotations
-
 import click
 import pytest
 from support.servers.roles import role_rows

@@ -1,6 +1,4 @@
 """No credential outlives the one that it was exchanged for, expired ones are replaced, and files honor --umask."""
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -1,6 +1,4 @@
 """A tablet server that enforces access control, called with tokens as a master with fine-grained rules gives them."""
-from __future__ import annotations
-
 import asyncio
 from functools import wraps
 

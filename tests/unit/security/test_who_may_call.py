@@ -1,6 +1,4 @@
 """Every method that a server has is called by a stranger and by a user, so that a new one cannot stay open unseen."""
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,6 +1,4 @@
 """get_range() and short scans on embedded tablets. tests/interop/test_key_range_lookups.py has the clusters."""
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import dataclasses

@@ -1,6 +1,4 @@
 """Schemas in one expression."""
-from __future__ import annotations
-
 import pyarrow
 import pytest
 

@@ -1,6 +1,4 @@
 """The fields that are encoded by hand have the bytes that protobuf would write."""
-from __future__ import annotations
-
 import pytest
 
 from kudu_storage._native.base import bytes_field, field_prefix

@@ -1,6 +1,4 @@
 """Large writes look up their keys in all rowsets at once. Each row must end as it would in a dict."""
-from __future__ import annotations
-
 import random
 
 import pyarrow as pa

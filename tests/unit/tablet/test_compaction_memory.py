@@ -1,6 +1,4 @@
 """A merge takes memory for a few batches, however much data it rewrites."""
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path

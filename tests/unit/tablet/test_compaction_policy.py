@@ -1,6 +1,4 @@
 """Which rowsets are merged: held against trying every set."""
-from __future__ import annotations
-
 from collections.abc import Sequence
 from itertools import combinations
 

@@ -1,6 +1,4 @@
 """Delta files read by ranges of rows: nothing is missed, nothing far away is decoded."""
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterator
 from typing import Any

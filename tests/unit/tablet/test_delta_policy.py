@@ -1,6 +1,4 @@
 """Which deltas are compacted, and which are forgotten."""
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 

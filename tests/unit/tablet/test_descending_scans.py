@@ -1,6 +1,4 @@
 """A descending scan returns the rows of the ascending one in reverse, and reads little more than it returns."""
-from __future__ import annotations
-
 import random
 import weakref
 from collections.abc import Iterator

@@ -1,6 +1,4 @@
 """Rowsets on disk: changes in memory, stores being flushed, diff scans, corruption that is named."""
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterator
 from itertools import pairwise

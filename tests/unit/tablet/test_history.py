@@ -1,6 +1,4 @@
 """How far back rows can be read, and what may be dropped, where no file tells how long a server kept history."""
-from __future__ import annotations
-
 import time
 from collections.abc import Sequence
 from dataclasses import dataclass

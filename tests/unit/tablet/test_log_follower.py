@@ -1,6 +1,4 @@
 """A tablet that applies what another one's log has, as a follower does: the same rows, the same COMMITs."""
-from __future__ import annotations
-
 import random
 from pathlib import Path
 from typing import Any

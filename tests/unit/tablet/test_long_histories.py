@@ -1,6 +1,4 @@
 """Rows that are updated again and again: maintenance and reads take little memory, and every version stays."""
-from __future__ import annotations
-
 import errno
 import random
 

@@ -1,6 +1,4 @@
 """An hour of random load on a tablet that is only numbers: what the policy decides keeps everything bounded."""
-from __future__ import annotations
-
 import threading
 
 import pytest

@@ -1,6 +1,4 @@
 """What an action says before it runs."""
-from __future__ import annotations
-
 import json
 
 import pytest

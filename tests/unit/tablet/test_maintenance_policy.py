@@ -1,6 +1,4 @@
 """Which maintenance comes next, from the facts of all tablets: Kudu's decisions, case by case."""
-from __future__ import annotations
-
 import pytest
 from support.tablet.maintained import (
     MIB,

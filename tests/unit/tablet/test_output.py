@@ -1,6 +1,4 @@
 """Rows to files and pipes in each format, read back."""
-from __future__ import annotations
-
 import io
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """Reads of flushed rows by key against scans of the same tablet: each type and encoding, few and many rowsets,
 snapshots, caches of all sizes, threads beside flushes and compactions, corrupt blocks."""
-from __future__ import annotations
-
 import os
 import random
 import sys

@@ -3,8 +3,6 @@
 The oracle compares cells in Python, one at a time; the whole scan it filters is checked against the slow twin elsewhere
 (MiniTablet.verify) and here.
 """
-from __future__ import annotations
-
 import itertools
 import math
 import random

@@ -1,6 +1,4 @@
 """Scans that skip rows unread: they return what scans without skipping return, and they do skip."""
-from __future__ import annotations
-
 import itertools
 import math
 import random

@@ -1,6 +1,4 @@
 """A tablet that receives no more writes still gives back the disk space of what can no longer be read."""
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Any

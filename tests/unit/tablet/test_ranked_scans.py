@@ -1,6 +1,4 @@
 """A ranked scan returns the first rows of its sort order, whatever stores, deltas and batches they are in."""
-from __future__ import annotations
-
 import math
 import random
 from itertools import product

@@ -1,6 +1,4 @@
 """What the threads of an embedded scan leave behind when the scan fails."""
-from __future__ import annotations
-
 import gc
 import itertools
 import threading

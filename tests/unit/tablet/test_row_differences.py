@@ -1,6 +1,4 @@
 """Where streams of rows begin to differ, against the same question asked of dictionaries."""
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from hypothesis import given

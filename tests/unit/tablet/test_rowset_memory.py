@@ -1,6 +1,4 @@
 """Between uses, a rowset keeps only its indexes in memory. All its blocks are the block cache's."""
-from __future__ import annotations
-
 import pyarrow as pa
 import pytest
 from support.allocated import IS_REPORTED, allocated_bytes

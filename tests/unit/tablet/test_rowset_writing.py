@@ -1,6 +1,4 @@
 """Rows written by flushes and compactions are, at every snapshot of the history, what a plain model says."""
-from __future__ import annotations
-
 import os
 import random
 import struct

@@ -1,6 +1,4 @@
 """Scans that go on where another one stopped: each row once, at its snapshot, here, after opening again, elsewhere."""
-from __future__ import annotations
-
 import asyncio
 import copy
 import json

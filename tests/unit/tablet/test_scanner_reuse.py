@@ -1,6 +1,4 @@
 """A scanner that is read more than once: all rows each time, from the same snapshot, or an error; never "no rows"."""
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from itertools import islice

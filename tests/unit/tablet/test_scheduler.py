@@ -1,6 +1,4 @@
 """The scheduler: threads, claims, failures, leaving. Time stands still unless a test moves it."""
-from __future__ import annotations
-
 import errno
 import gc
 import json

@@ -1,6 +1,4 @@
 """What maintenance does next, and why."""
-from __future__ import annotations
-
 import pytest
 
 from kudu_storage.errors import InvalidArgument

@@ -1,6 +1,4 @@
 """Rows of one flushed rowset by key, from files made by hand: what a tablet's own files would hardly show."""
-from __future__ import annotations
-
 import multiprocessing
 import os
 import threading

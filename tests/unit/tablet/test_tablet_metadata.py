@@ -1,6 +1,4 @@
 """What a superblock says after changes, which ids are given, and in which order things become durable."""
-from __future__ import annotations
-
 import errno
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,6 +1,4 @@
 """Scan results as Kudu's wire layouts: bytes by hand, round trips, responses of bounded size, refusals."""
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterator, Sequence
 from typing import Any

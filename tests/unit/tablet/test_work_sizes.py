@@ -1,6 +1,4 @@
 """Flushes and merges of many columns stay within their bytes, and tablets that have memory enough are not affected."""
-from __future__ import annotations
-
 import random
 
 import pyarrow as pa

@@ -1,6 +1,4 @@
 """Copies of tablets from this package's source: whole, while the tablet lives on, and after whatever goes wrong."""
-from __future__ import annotations
-
 import asyncio
 import random
 import threading

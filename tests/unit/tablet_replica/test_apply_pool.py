@@ -1,6 +1,4 @@
 """The threads that apply operations, without tablets."""
-from __future__ import annotations
-
 import asyncio
 import operator
 import threading

@@ -1,6 +1,4 @@
 """No id of an auto-incrementing column is used twice, whatever has become of the rows that had them."""
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -1,6 +1,4 @@
 """Bootstrap of logs whose timestamps are not ordered by index, as a Kudu leader writes them."""
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterator
 from pathlib import Path

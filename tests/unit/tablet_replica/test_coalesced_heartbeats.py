@@ -1,6 +1,4 @@
 """Groups that rest, on real sockets and logs: what their servers' heartbeats must notice in their place."""
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import replace

@@ -1,6 +1,4 @@
 """Scans that require the leader, or a read barrier, at the replicas of one tablet."""
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager

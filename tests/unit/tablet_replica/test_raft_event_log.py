@@ -1,6 +1,4 @@
 """A tablet's replica logs its elections with their reasons, and does not flood the log when it cannot win."""
-from __future__ import annotations
-
 import logging
 
 import pytest

@@ -1,6 +1,4 @@
 """No restart or election moves a read backwards or changes a snapshot that was served."""
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import shutil

@@ -1,6 +1,4 @@
 """The files' half of a replicated tablet, given logs that only a lagging follower or a Kudu leader makes."""
-from __future__ import annotations
-
 import shutil
 import threading
 from pathlib import Path

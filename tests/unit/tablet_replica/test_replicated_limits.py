@@ -1,6 +1,4 @@
 """Replicated tablets at their limits: long responses, large operations, and the memory that a server keeps for them."""
-from __future__ import annotations
-
 import asyncio
 import gc
 import sys

@@ -1,6 +1,4 @@
 """Replicated tablets in one process: writes, exactly once, schema changes, what the log keeps, failures."""
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import errno

@@ -1,6 +1,4 @@
 """Updates and their responses read and written natively: always what protobuf makes of the same bytes, or nothing."""
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

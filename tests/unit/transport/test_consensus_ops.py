@@ -1,6 +1,4 @@
 """Operations between the log and the wire: native slices against what protobuf makes of the same operations."""
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,6 +1,4 @@
 """What people and tools ask of a replica, over a real connection: Kudu's methods, Kudu's codes."""
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import replace

@@ -1,6 +1,4 @@
 """Snapshots in pieces: in order, checked, bounded; a sender goes on where it was; what is wrong leaves nothing."""
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from types import SimpleNamespace

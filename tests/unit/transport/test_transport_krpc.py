@@ -1,6 +1,4 @@
 """Replicas on real loopback sockets: what is sent is delivered, what is not for us is not, what ends is told."""
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import Awaitable, Callable

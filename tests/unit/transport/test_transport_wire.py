@@ -1,6 +1,4 @@
 """Messages between replicas as bytes: each comes out as it went in, and Kudu's schemas say the same of it."""
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

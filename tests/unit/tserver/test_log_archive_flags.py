@@ -1,6 +1,4 @@
 """A tablet server that archives its WAL segments."""
-from __future__ import annotations
-
 import pytest
 from support.servers.tablet_calls import Caller, tablet_id
 from support.servers.web_pages import samples_at, value_of

@@ -1,6 +1,4 @@
 """A quiescing server transfers its leaderships a few at a time."""
-from __future__ import annotations
-
 import asyncio
 from types import SimpleNamespace
 

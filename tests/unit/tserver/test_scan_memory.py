@@ -1,6 +1,4 @@
 """Scanners count with the memory that they hold, and so keep other scans out only if that is short."""
-from __future__ import annotations
-
 import asyncio
 import gc
 import threading

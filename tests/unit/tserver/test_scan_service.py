@@ -1,6 +1,4 @@
 """What a real server cannot judge of the scan service: its limits, its clocks, and tablets that change or fail."""
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -1,6 +1,4 @@
 """The threads that read rows for scans."""
-from __future__ import annotations
-
 import asyncio
 import weakref
 

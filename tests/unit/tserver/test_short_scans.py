@@ -1,6 +1,4 @@
 """The native path of lookups and short scans. Its oracle is the same service without that path."""
-from __future__ import annotations
-
 import asyncio
 import inspect
 import random

@@ -1,6 +1,4 @@
 """Tablet servers in this process, without a master: the life of replicas, and what is refused."""
-from __future__ import annotations
-
 import asyncio
 import errno
 import gc

@@ -1,6 +1,4 @@
 """Who holds the log: order, times, the floor, typed errors, threads."""
-from __future__ import annotations
-
 import gc
 import json
 import threading

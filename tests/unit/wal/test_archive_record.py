@@ -1,6 +1,4 @@
 """A log remembers its archive."""
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

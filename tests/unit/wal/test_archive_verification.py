@@ -1,6 +1,4 @@
 """The archiver copies no corrupt segment."""
-from __future__ import annotations
-
 import os
 
 import pytest

@@ -1,6 +1,4 @@
 """The log, as its users call it."""
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

@@ -1,6 +1,4 @@
 """The archive of a log's closed segments."""
-from __future__ import annotations
-
 import _thread
 import errno
 import os

@@ -1,6 +1,4 @@
 """A log in an event loop: tokens awaited by many tasks, cancelled, in other loops, in loops that are gone."""
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import contextvars

@@ -1,6 +1,4 @@
 """What a log is given by mistake: each a typed error that names it, nothing half-done, and the log goes on."""
-from __future__ import annotations
-
 import array
 import asyncio
 import contextlib

@@ -1,6 +1,4 @@
 """A missing or corrupt old segment of an open log fails only the readers of its entries."""
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import Callable

@@ -1,6 +1,4 @@
 """Consumers continue where they committed, retain their entries, and take turns. Producers can wait for room."""
-from __future__ import annotations
-
 import asyncio
 import errno
 import gc

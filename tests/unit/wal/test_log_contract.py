@@ -1,6 +1,4 @@
 """What scripts rely on: results at the ends, bad input, waiting, durability, retention, the cache, the process."""
-from __future__ import annotations
-
 import contextlib
 import errno
 import gc

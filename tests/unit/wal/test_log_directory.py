@@ -1,6 +1,4 @@
 """A log whose directory is deleted, moved or made again while it is open notices, and leaves the other log alone."""
-from __future__ import annotations
-
 import shutil
 from collections.abc import Callable
 from pathlib import Path

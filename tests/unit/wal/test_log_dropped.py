@@ -1,6 +1,4 @@
 """A log that nobody refers to any more is written, synced, closed and let go of at once: no collector is needed."""
-from __future__ import annotations
-
 import asyncio
 import gc
 import weakref

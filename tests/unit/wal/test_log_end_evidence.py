@@ -1,6 +1,4 @@
 """What a replica's log shows of its former end after a disk fault, also beside a manifest that is stale."""
-from __future__ import annotations
-
 import random
 import shutil
 

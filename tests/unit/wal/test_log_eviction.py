@@ -1,6 +1,4 @@
 """The log cache keeps what its readers need next: in one log, under a server's limit, and as a LogCache."""
-from __future__ import annotations
-
 import contextlib
 import random
 

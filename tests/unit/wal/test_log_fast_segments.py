@@ -1,6 +1,4 @@
 """A fast log without syncs has its next segment filled with zeros, but only where that can pay."""
-from __future__ import annotations
-
 import errno
 import random
 import shutil

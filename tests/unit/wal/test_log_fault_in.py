@@ -1,6 +1,4 @@
 """Reads that miss the log cache return the log's true contents, whatever has happened to the segments kept open."""
-from __future__ import annotations
-
 import contextlib
 import os
 import random

@@ -1,6 +1,4 @@
 """`wal repair` fills a log from other copies of it, and never from another log or history."""
-from __future__ import annotations
-
 import json
 import os
 import random

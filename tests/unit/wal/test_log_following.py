@@ -1,6 +1,4 @@
 """`async for` over a log's tail, and threads that follow a log when their program ends."""
-from __future__ import annotations
-
 import asyncio
 import subprocess
 import sys

@@ -1,6 +1,4 @@
 """Logs on small volumes of real file systems, each of which needs space for other things."""
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -1,6 +1,4 @@
 """The future of an awaited token behaves as asyncio's own does, for each kind of event loop and task."""
-from __future__ import annotations
-
 import asyncio
 import contextvars
 import gc

@@ -1,6 +1,4 @@
 """What log GC keeps and what it frees. A second opening of a shared log is a participant, as another process is."""
-from __future__ import annotations
-
 import contextlib
 import errno
 import math

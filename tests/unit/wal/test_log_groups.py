@@ -1,6 +1,4 @@
 """What is queued while the disk is at work is written together: piece by piece, and all of it or nothing."""
-from __future__ import annotations
-
 import errno
 import os
 import shutil

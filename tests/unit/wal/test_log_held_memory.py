@@ -1,6 +1,4 @@
 """What the log cache and the entries that a program keeps really hold, as malloc counts it."""
-from __future__ import annotations
-
 import asyncio
 import ctypes
 import gc

@@ -1,6 +1,4 @@
 """A log that jumps over operations is corrupt: no reader passes the place in silence; what is before it can be read."""
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable, Iterator
 from pathlib import Path

@@ -1,6 +1,4 @@
 """Large batches lie in huge pages, and the process's resident memory still follows the log cache's limit."""
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -1,6 +1,4 @@
 """A log does not block the event loop or the greenlets of the program that embeds it."""
-from __future__ import annotations
-
 import asyncio
 import subprocess
 import sys

@@ -1,6 +1,4 @@
 """The dense index: chunks of real servers, ours against a model of them, cuts, and all that can be wrong."""
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

@@ -1,6 +1,4 @@
 """Interleavings of the log that lose nothing, give back nothing void and leave nobody waiting."""
-from __future__ import annotations
-
 import asyncio
 import copy
 import errno

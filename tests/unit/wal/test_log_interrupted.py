@@ -1,6 +1,4 @@
 """Ctrl-C at every line of a call that changes a log: afterwards the log can be used, or opened again, whole."""
-from __future__ import annotations
-
 import gc
 import os
 import signal

@@ -1,6 +1,4 @@
 """Batches that nobody waits for: they wait for company, and are written when somebody says so."""
-from __future__ import annotations
-
 import os
 import random
 import select

@@ -1,6 +1,4 @@
 """Files below the manifest's start that do not connect to the log are left out, and set aside by recovery."""
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import Callable

@@ -1,6 +1,4 @@
 """Single operations by index: from wherever they are, whatever the index files say, and never a wrong one."""
-from __future__ import annotations
-
 import gc
 import os
 import random

@@ -1,6 +1,4 @@
 """A log against a list: random appends, waits, reads, cuts, collections and reopenings, with every codec."""
-from __future__ import annotations
-
 import random
 import shutil
 import tempfile

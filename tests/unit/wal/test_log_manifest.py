@@ -1,6 +1,4 @@
 """A log's manifest: what it records, and that it never claims more than the disk has."""
-from __future__ import annotations
-
 import contextlib
 import errno
 import itertools

@@ -1,6 +1,4 @@
 """Memory of the log's appending side: what the cache keeps, what blocks are kept for, how messages lie in LogCache."""
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import random

@@ -1,6 +1,4 @@
 """Opening for writing opens and syncs as many files with many retained segments as with few."""
-from __future__ import annotations
-
 import os
 import random
 from pathlib import Path

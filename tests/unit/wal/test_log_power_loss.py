@@ -1,6 +1,4 @@
 """What a log has after a crash at a chosen step of its recovery, a truncation or log GC."""
-from __future__ import annotations
-
 import errno
 
 import pytest

@@ -1,6 +1,4 @@
 """Segments that are made before they are needed: used by the roll, harmless when they fail, gone when the log rests."""
-from __future__ import annotations
-
 import contextlib
 import errno
 import gc

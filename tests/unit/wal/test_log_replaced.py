@@ -1,6 +1,4 @@
 """Logs in which Raft replaced operations: what was replaced is never read, wherever the reading starts."""
-from __future__ import annotations
-
 import random
 import shutil
 import struct

@@ -1,6 +1,4 @@
 """Replacing operations while they are read: what readers see changes when the replacement is written, not before."""
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

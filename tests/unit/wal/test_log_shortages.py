@@ -1,6 +1,4 @@
 """A lack of space or of file descriptors refuses a call, leaves nothing behind, and passes."""
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import errno

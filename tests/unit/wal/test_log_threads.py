@@ -1,6 +1,4 @@
 """Readers against the writer, collection and truncation; many appenders. The thread sanitizer runs these too."""
-from __future__ import annotations
-
 import contextlib
 import errno
 import threading

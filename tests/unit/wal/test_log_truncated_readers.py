@@ -1,6 +1,4 @@
 """Readers of a log that is cut behind what they have read: nothing that was removed is given, and they are told."""
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any

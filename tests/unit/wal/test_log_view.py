@@ -1,6 +1,4 @@
 """A log opened with read_only=True: a fixed view of files that another one may write, collect and cut."""
-from __future__ import annotations
-
 import asyncio
 import os
 import shutil

@@ -1,6 +1,4 @@
 """A tablet's writes, encoded in the log's own memory: the same bytes as what RowBatch.replicate() gives."""
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

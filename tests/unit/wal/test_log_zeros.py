@@ -1,6 +1,4 @@
 """Zeros ahead of the entries: only for small groups, never over an entry, harmless when there is no space."""
-from __future__ import annotations
-
 import errno
 import os
 import random

@@ -1,6 +1,4 @@
 """Logs that have more segments than the process may open files."""
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,6 +1,4 @@
 """Which stores that a log names are flushed, as the superblock tells."""
-from __future__ import annotations
-
 import pytest
 
 from kudu_storage._native.wal import NamedStores

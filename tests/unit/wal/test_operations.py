@@ -1,6 +1,4 @@
 """Native batches of operations: parts, objects, COMMITs, and the scan of a whole log; protobuf is the oracle."""
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

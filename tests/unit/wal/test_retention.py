@@ -1,6 +1,4 @@
 """What a collection may remove: Kudu's rules case by case, then any log against a model that tries every prefix."""
-from __future__ import annotations
-
 import dataclasses
 import json
 from itertools import pairwise

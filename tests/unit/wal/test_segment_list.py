@@ -1,6 +1,4 @@
 """The list of segments gives the answers of a linear search, without one."""
-from __future__ import annotations
-
 import random
 import sys
 

@@ -1,6 +1,4 @@
 """Which stores a log's COMMITs name: the native tally against protobuf's own parser."""
-from __future__ import annotations
-
 import random
 from collections.abc import Iterable
 from pathlib import Path

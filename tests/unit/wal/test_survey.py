@@ -1,6 +1,4 @@
 """Opening, the `wal` commands, replay and rebuilds agree on which files make up a log."""
-from __future__ import annotations
-
 import contextlib
 import os
 import shutil

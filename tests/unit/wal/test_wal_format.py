@@ -1,6 +1,4 @@
 """The executable specification of the segment format: it reads what it writes, and ends where Kudu ends."""
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

@@ -1,6 +1,4 @@
 """With --log_archive_dir, each closed log segment reaches the archive, and none is deleted before that."""
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator
 

@@ -1,8 +1,6 @@
 """A healthy cluster hides the loss of one tablet server, and a change of the leader. During the faults, any timeout has
 an excuse, and so have most stale reads.
 """
-from __future__ import annotations
-
 import time
 
 from sim.cluster.admin import command, flag_of, healing_time_s

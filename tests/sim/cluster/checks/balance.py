@@ -1,6 +1,4 @@
 """Rebalancing makes a healed cluster even, and then leaves it alone."""
-from __future__ import annotations
-
 import random
 import time
 from collections import Counter

@@ -1,6 +1,4 @@
 """Once the cluster has healed, it has the tables and rows of the model, and every kind of client call succeeds."""
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import random

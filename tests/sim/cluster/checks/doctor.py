@@ -2,8 +2,6 @@
 
 The truth comes from the census and from the fault that the check itself has made, never from an RPC.
 """
-from __future__ import annotations
-
 import random
 import time
 from collections.abc import Callable, Iterator

@@ -1,6 +1,4 @@
 """Once the faults have ended, the cluster heals with no operator's help."""
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from pathlib import Path

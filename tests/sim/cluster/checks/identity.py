@@ -1,6 +1,4 @@
 """Whatever the masters lose, they never found a second cluster."""
-from __future__ import annotations
-
 import re
 
 from sim.cluster.registry import check

@@ -1,6 +1,4 @@
 """No process logs an error that only a bug explains, or floods its log."""
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 

@@ -1,8 +1,6 @@
 """A healthy cluster acts on events. It does not wait for a timer that would also get the work done, and it does no work
 without a cause. Only simulated time can show that: the checks of results pass either way.
 """
-from __future__ import annotations
-
 import contextlib
 import itertools
 import time

@@ -1,6 +1,4 @@
 """What the replicas have done is one history that Raft allows."""
-from __future__ import annotations
-
 from sim.cluster import journal
 from sim.cluster.model.raft_history import ReplicaState, check_history
 from sim.cluster.registry import check

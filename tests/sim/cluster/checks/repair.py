@@ -1,6 +1,4 @@
 """The commands that repair a cluster work on whatever the faults have left. Each is tried in a part of the seeds."""
-from __future__ import annotations
-
 import random
 
 from kudu_servers.tablet_manager.files import MASTERS_TABLET

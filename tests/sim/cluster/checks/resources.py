@@ -1,6 +1,4 @@
 """An idle cluster returns the space of deleted data, and holds on to nothing that it no longer needs."""
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

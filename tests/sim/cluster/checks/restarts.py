@@ -1,6 +1,4 @@
 """Every replica can start from its own files. Re-replication would otherwise hide that one cannot."""
-from __future__ import annotations
-
 import random
 
 from sim.cluster import journal

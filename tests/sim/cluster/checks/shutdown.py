@@ -1,6 +1,4 @@
 """In a part of the seeds, the run ends with an orderly shutdown."""
-from __future__ import annotations
-
 import random
 
 from sim.cluster.registry import check

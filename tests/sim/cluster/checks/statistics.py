@@ -1,6 +1,4 @@
 """What the masters know of the tables' sizes comes to be true."""
-from __future__ import annotations
-
 import functools
 
 import kudu_storage.client as kudu

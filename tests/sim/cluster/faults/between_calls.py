@@ -2,8 +2,6 @@
 
 Independent faults and workloads seldom meet at the same tablet within the moment in which a restart can go wrong.
 """
-from __future__ import annotations
-
 import contextlib
 import random
 import time

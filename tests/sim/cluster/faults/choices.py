@@ -1,6 +1,4 @@
 """Whom a fault strikes, when, and for how long."""
-from __future__ import annotations
-
 import contextlib
 import math
 import random

@@ -1,6 +1,4 @@
 """Clocks that are wrong for a while, and long times in which nothing happens."""
-from __future__ import annotations
-
 import contextlib
 import random
 from collections.abc import Iterator

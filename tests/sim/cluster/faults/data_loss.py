@@ -3,8 +3,6 @@
 Raft tolerates this for a minority, so each loss waits until everything is fully replicated. Where the manual tells an
 operator to act after a loss, the fault does so.
 """
-from __future__ import annotations
-
 import contextlib
 import functools
 import random

@@ -1,6 +1,4 @@
 """Alterations and faults between the steps of the workloads' calls. See moments.py."""
-from __future__ import annotations
-
 import random
 
 from sim.cluster.admin import command

@@ -1,6 +1,4 @@
 """Faults of single messages. A seed draws a few kinds of them, and hits those often."""
-from __future__ import annotations
-
 import random
 import time
 from itertools import islice

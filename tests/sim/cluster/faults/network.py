@@ -1,6 +1,4 @@
 """Partitions, slow networks, broken connections and new addresses."""
-from __future__ import annotations
-
 import itertools
 import random
 import time

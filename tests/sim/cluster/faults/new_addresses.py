@@ -1,6 +1,4 @@
 """Tablet servers that return at another advertised address. In network.py only the IP address behind a name changes."""
-from __future__ import annotations
-
 import itertools
 import random
 

@@ -1,6 +1,4 @@
 """Operators who move replicas and leaders, configure tables, and look at the cluster."""
-from __future__ import annotations
-
 import random
 
 from kudu_servers.tablet_manager.files import MASTERS_TABLET

@@ -1,6 +1,4 @@
 """Operators who restart, add and retire servers, and change their directories and flags."""
-from __future__ import annotations
-
 import functools
 import random
 

@@ -1,6 +1,4 @@
 """One tablet server is away for long, while users and operators go on."""
-from __future__ import annotations
-
 import random
 
 from sim.cluster.admin import flag_of

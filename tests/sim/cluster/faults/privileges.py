@@ -1,6 +1,4 @@
 """Users with few privileges (policy.toml). No fault may give them more, or leave them with less once it has passed."""
-from __future__ import annotations
-
 import contextlib
 import os
 import random

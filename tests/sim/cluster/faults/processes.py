@@ -1,6 +1,4 @@
 """Servers that are killed, stopped or paused, and machines that lose power. No acknowledged write may be lost."""
-from __future__ import annotations
-
 import contextlib
 import random
 import time

@@ -1,6 +1,4 @@
 """A table whose ranges are days, while days pass and an operator changes its range policy."""
-from __future__ import annotations
-
 import contextlib
 import random
 import time

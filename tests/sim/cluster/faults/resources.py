@@ -1,6 +1,4 @@
 """Disks that are slow, full or failing, and processes that run out of file descriptors. All of these pass."""
-from __future__ import annotations
-
 import contextlib
 import errno
 import random

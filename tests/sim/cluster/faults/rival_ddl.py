@@ -1,6 +1,4 @@
 """Another client changes a table between the execution of a DDL request and its retry."""
-from __future__ import annotations
-
 import contextlib
 import random
 import time

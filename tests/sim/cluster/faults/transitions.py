@@ -1,6 +1,4 @@
 """Faults in the middle of a tablet copy, of DDL, of a bootstrap or of a scan, which are too short to meet by chance."""
-from __future__ import annotations
-
 import random
 
 from sim.cluster.admin import command

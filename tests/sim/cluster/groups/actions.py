@@ -3,8 +3,6 @@
 Whatever takes a copy of the data away holds `run.redundancy` until `node ready` or `node remove` has succeeded. Nothing
 else protects the rows, so a command that succeeds too early loses them.
 """
-from __future__ import annotations
-
 import contextlib
 import itertools
 import random

@@ -1,6 +1,4 @@
 """Draws the plan for a group of nodes from a seed."""
-from __future__ import annotations
-
 import random
 
 from sim.cluster.groups.actions import ACTIONS

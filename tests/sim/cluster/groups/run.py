@@ -1,6 +1,4 @@
 """One run of a plan for a group of nodes, and its checks."""
-from __future__ import annotations
-
 import itertools
 import random
 from types import SimpleNamespace

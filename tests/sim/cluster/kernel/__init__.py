@@ -1,6 +1,4 @@
 """The simulated kernel's interface for Python. kernel.h explains the kernel, and build.py compiles it."""
-from __future__ import annotations
-
 import ctypes
 from ctypes import c_bool, c_char_p, c_int, c_int64, c_uint32, c_uint64, c_void_p
 from types import SimpleNamespace

@@ -1,6 +1,4 @@
 """Compiles the simulated kernel, once for each state of its sources."""
-from __future__ import annotations
-
 import hashlib
 import os
 import shlex

@@ -4,8 +4,6 @@ CPython hashes most objects by their address, which differs between machines and
 allocated before. This replaces that hash in `object`, and so in all classes that are defined afterwards, and in
 functions, methods and None. It must run before other modules are imported. Classes themselves keep their hash.
 """
-from __future__ import annotations
-
 import ctypes
 import types
 

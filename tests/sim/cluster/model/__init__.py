@@ -1,6 +1,4 @@
 """What the tables may contain, given all that clients have done and were told. Pure."""
-from __future__ import annotations
-
 import itertools
 
 from sim.cluster.model.tables import Table

@@ -1,6 +1,4 @@
 """The invariants of Raft that span replicas and restarts, over the states on which the replicas have acted. Pure."""
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Iterable
 from itertools import pairwise

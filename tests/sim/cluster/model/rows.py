@@ -4,8 +4,6 @@ Three rules for writers keep it simple: a key has one writer at a time, each ope
 key is not written again after an unknown outcome. So the versions of a row have one order, and a reader's result
 tells which of them it saw.
 """
-from __future__ import annotations
-
 import itertools
 import math
 import random

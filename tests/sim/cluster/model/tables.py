@@ -1,6 +1,4 @@
 """What is known about a table: its definition, its rows, and what readers have seen of it. Pure."""
-from __future__ import annotations
-
 import contextlib
 import threading
 from collections import defaultdict

@@ -1,6 +1,4 @@
 """Runs each test function of this directory on the simulated kernel, in a fork of one worker."""
-from __future__ import annotations
-
 import inspect
 import os
 import pickle

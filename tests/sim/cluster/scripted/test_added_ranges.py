@@ -1,6 +1,4 @@
 """Ranges that are added while their tablets cannot be created. Such a tablet would make its whole table unavailable."""
-from __future__ import annotations
-
 import threading
 
 import pytest

@@ -1,6 +1,4 @@
 """`table backup` and `table restore`. tests/local/test_backup.py has many more cases, also on real Kudu."""
-from __future__ import annotations
-
 import pytest
 from support.commands import refusal, succeeds
 from support.models.table_histories import altered, contents, write

@@ -1,6 +1,4 @@
 """`table backups check`, `verify` and `expire` notice each kind of harm, to plain and to encrypted backups."""
-from __future__ import annotations
-
 import shutil
 
 import pytest

@@ -1,6 +1,4 @@
 """`table backups`, `table compare` and `table changes`, and backups of several tables or of expiring ranges."""
-from __future__ import annotations
-
 import asyncio
 import json
 import shutil

@@ -1,6 +1,4 @@
 """Restores and checks of backups under a policy."""
-from __future__ import annotations
-
 import pytest
 from support.commands import refusal, run_ours
 from support.servers.roles import as_user

@@ -1,6 +1,4 @@
 """Scans of a server that has too little memory for all their scanners."""
-from __future__ import annotations
-
 import pyarrow
 import pytest
 

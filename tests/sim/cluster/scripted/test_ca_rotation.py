@@ -1,6 +1,4 @@
 """The cluster's CA is renewed and rotated while clients work and servers fail."""
-from __future__ import annotations
-
 import asyncio
 import time
 from concurrent.futures import ThreadPoolExecutor

@@ -1,6 +1,4 @@
 """What must not rely on a cached list of tablets, because another client may have added or dropped a range."""
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,6 +1,4 @@
 """A certificate's expiry is announced by the doctor, the log, the first pages and a metric, until it is replaced."""
-from __future__ import annotations
-
 import asyncio
 import json
 import re

@@ -1,6 +1,4 @@
 """Streams, backups and copies after a table's history was collected, or after it has lost writes."""
-from __future__ import annotations
-
 import logging
 import re
 import shutil

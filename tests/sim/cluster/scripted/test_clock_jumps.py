@@ -1,6 +1,4 @@
 """The clocks of running tablet servers jump ahead."""
-from __future__ import annotations
-
 import time
 
 import pytest

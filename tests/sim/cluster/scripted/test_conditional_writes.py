@@ -1,6 +1,4 @@
 """Conditional writes, increments and atomic batches while leaders are lost."""
-from __future__ import annotations
-
 import time
 from concurrent.futures import ThreadPoolExecutor
 

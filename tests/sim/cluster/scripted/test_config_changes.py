@@ -1,6 +1,4 @@
 """No change of a tablet's voters makes it unavailable, unless it is forced."""
-from __future__ import annotations
-
 import time
 
 import pytest

@@ -1,6 +1,4 @@
 """Copies whose tables are soft-deleted, take over from their sources, or are copied back."""
-from __future__ import annotations
-
 import logging.handlers
 
 import pytest

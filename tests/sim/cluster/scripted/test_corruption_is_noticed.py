@@ -1,6 +1,4 @@
 """Each command that checks or compares what a cluster holds notices many unrelated corruptions."""
-from __future__ import annotations
-
 import pytest
 from support.commands import run_ours, succeeds
 from support.corruptions import COLUMNS, CORRUPT_CSV, CORRUPT_ROWS, CSV, FILE_CORRUPTIONS, ROWS, corrupt_file, frame_of

@@ -1,6 +1,4 @@
 """`cluster doctor` on clusters that ksck finds healthy, although clients are stopped or redundancy is missing."""
-from __future__ import annotations
-
 import json
 import re
 import shutil

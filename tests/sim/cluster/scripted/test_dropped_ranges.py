@@ -1,6 +1,4 @@
 """Scans and writes by a client that has cached the tablets of a range which another client has just dropped."""
-from __future__ import annotations
-
 import pytest
 from support.commands import succeeds
 from support.servers.counters import errors_of

@@ -1,6 +1,4 @@
 """Which replica may lead a tablet, and leadership transfers that fail."""
-from __future__ import annotations
-
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest

@@ -2,8 +2,6 @@
 
 Each call's result, each reopening, view, backup and restore is compared with a model. See embedding/.
 """
-from __future__ import annotations
-
 import errno
 import random
 import time

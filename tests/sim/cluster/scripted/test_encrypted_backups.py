@@ -1,6 +1,4 @@
 """Backups with a key, and the refusal of those of an encrypted cluster without one."""
-from __future__ import annotations
-
 import json
 import os
 

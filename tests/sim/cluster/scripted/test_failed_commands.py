@@ -1,6 +1,4 @@
 """A command that fails or is interrupted undoes what it did, or says what is left and how to undo it."""
-from __future__ import annotations
-
 import shlex
 import signal
 

@@ -1,6 +1,4 @@
 """Moves whose target is full, cut off or dead, and replicas that are evicted while they are being copied."""
-from __future__ import annotations
-
 import time
 
 import pytest

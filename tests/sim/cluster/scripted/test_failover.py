@@ -1,6 +1,4 @@
 """The client's writes, scans and change streams while a leader is lost."""
-from __future__ import annotations
-
 import errno
 import time
 

@@ -1,6 +1,4 @@
 """The master's first page beside ksck."""
-from __future__ import annotations
-
 import json
 import time
 

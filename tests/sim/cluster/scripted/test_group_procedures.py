@@ -6,8 +6,6 @@ One of FAULTS strikes during each command, which the operator repeats until it s
 After each procedure, all members have the same state, with each acknowledged write once, and no term has had two
 leaders or has followed a later one.
 """
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import errno

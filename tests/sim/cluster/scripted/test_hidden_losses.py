@@ -1,6 +1,4 @@
 """Losses of log entries that a stale manifest, an offline command or a tablet copy could hide."""
-from __future__ import annotations
-
 import shutil
 import time
 

@@ -1,6 +1,4 @@
 """No replica has a complete log: after a power loss without fsync, or after disk faults on all servers."""
-from __future__ import annotations
-
 import random
 import time
 

@@ -1,6 +1,4 @@
 """What a cluster's table shares with an embedded tablet has the same effect on both, or both refuse it."""
-from __future__ import annotations
-
 import pyarrow
 import pytest
 

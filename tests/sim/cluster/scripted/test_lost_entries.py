@@ -1,6 +1,4 @@
 """Replicas whose logs are corrupt, and replicas that have the only copy of some rows."""
-from __future__ import annotations
-
 import os
 import random
 import shutil

@@ -1,6 +1,4 @@
 """`master add`, `master remove` and `master set_flag_for_all`. tests/local runs the same steps with Kudu's masters."""
-from __future__ import annotations
-
 import json
 import threading
 

@@ -4,8 +4,6 @@ The faults in files come from the table of files, so a new kind of file is cover
 restarts a member that has stopped. If it stops again, the operator runs the one command in its error. Afterwards all
 members are ready voters with every acknowledged operation, and the one that was struck can lead.
 """
-from __future__ import annotations
-
 import asyncio
 import json
 import logging

@@ -2,8 +2,6 @@
 
 The operator repeats a command that has failed, and runs those that errors and the status print.
 """
-from __future__ import annotations
-
 import contextlib
 import itertools
 import time

@@ -3,8 +3,6 @@
 The faults come from the table of files, so a new kind of file is covered without a new test. As soon as `status()` or
 `ready()` says that a node may be lost, one is.
 """
-from __future__ import annotations
-
 import contextlib
 import errno
 import random

@@ -1,6 +1,4 @@
 """What query engines need of a cluster's table."""
-from __future__ import annotations
-
 import copy
 import pickle
 import threading

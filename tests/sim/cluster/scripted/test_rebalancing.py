@@ -1,6 +1,4 @@
 """`cluster rebalance`. tests/local/test_rebalancing.py has many more cases, also on real Kudu."""
-from __future__ import annotations
-
 import pytest
 from support.commands import succeeds
 from support.servers.both_engines import create_events, wait_for_ksck

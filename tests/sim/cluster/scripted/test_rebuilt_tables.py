@@ -1,6 +1,4 @@
 """After `master unsafe_rebuild` with stale or absent servers, a scan returns all rows of its table, or fails."""
-from __future__ import annotations
-
 import json
 import re
 import shutil

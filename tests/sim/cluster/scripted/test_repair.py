@@ -1,6 +1,4 @@
 """The repair commands on a running cluster. tests/local/test_repair.py runs these tests on real Kudu."""
-from __future__ import annotations
-
 import asyncio
 import re
 import shutil

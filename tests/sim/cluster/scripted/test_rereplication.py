@@ -1,6 +1,4 @@
 """Re-replication without a spare server, and when further servers fail or restart meanwhile."""
-from __future__ import annotations
-
 import errno
 import random
 import shutil

@@ -1,6 +1,4 @@
 """The order of a frame's rows in a range that is not yet in the client's meta cache."""
-from __future__ import annotations
-
 import asyncio
 import time
 

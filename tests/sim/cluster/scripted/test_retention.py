@@ -1,6 +1,4 @@
 """Range policies over days and a year, with wrong clocks, failovers, backups and copies."""
-from __future__ import annotations
-
 import json
 import logging
 import random

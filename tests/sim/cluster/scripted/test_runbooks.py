@@ -9,8 +9,6 @@ Other runbooks are tested in tests/local, on both kinds of servers:
     A lost majority             test_doctor.test_the_advice_repairs_the_loss_of_three_of_five_servers
     Rebuilding a master         test_operations_guide.test_the_leader_master_is_retired_and_a_new_one_takes_its_address
 """
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,6 +1,4 @@
 """Readiness, `cluster ok_to_stop`, `rolling_restart` and `rebalance_leaders`, with faults."""
-from __future__ import annotations
-
 import asyncio
 import re
 import shutil

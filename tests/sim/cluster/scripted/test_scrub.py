@@ -1,6 +1,4 @@
 """The scrub of servers: a corrupt replica is replaced only while its tablet can spare it."""
-from __future__ import annotations
-
 import time
 
 import pytest

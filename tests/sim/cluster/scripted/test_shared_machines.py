@@ -1,6 +1,4 @@
 """Tablet servers that share machines, by their --machine_name. Each still has a simulated host of its own."""
-from __future__ import annotations
-
 import re
 import time
 from collections import Counter

@@ -2,8 +2,6 @@
 
 sharing/users.py has the processes' work, and sharing/history.py the checks.
 """
-from __future__ import annotations
-
 import itertools
 import os
 import random

@@ -1,6 +1,4 @@
 """Rebalancing by size, listing, throttling and cancelling moves, and decommissioning several servers."""
-from __future__ import annotations
-
 import json
 import random
 import re

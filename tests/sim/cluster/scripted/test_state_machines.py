@@ -3,8 +3,6 @@
 Each member is a process on a host of its own. Its state machine numbers the payloads, and a query returns the count.
 It rejects those that end with REJECTED. A fault can make it fail, succeed or hang on one member, or change its code.
 """
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import errno

@@ -1,6 +1,4 @@
 """The nodes of a group run concurrent statements while the table's leader is lost."""
-from __future__ import annotations
-
 import contextlib
 import random
 import time

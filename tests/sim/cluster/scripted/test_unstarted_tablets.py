@@ -1,6 +1,4 @@
 """The doctor and safe restarts beside new tablets that cannot start, whose table the masters refuse to locate."""
-from __future__ import annotations
-
 import asyncio
 import shutil
 

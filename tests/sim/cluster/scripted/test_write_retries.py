@@ -1,6 +1,4 @@
 """Writes that the client retries because their leader or its responses are lost."""
-from __future__ import annotations
-
 import asyncio
 import time
 from concurrent.futures import ThreadPoolExecutor

@@ -1,6 +1,4 @@
 """A tablet server starts while no master runs, so that nothing confirms its clock."""
-from __future__ import annotations
-
 import time
 
 import pytest

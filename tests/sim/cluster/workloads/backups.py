@@ -1,6 +1,4 @@
 """Chains of backups of a table that is written and altered. Restoring any backup must give its snapshot."""
-from __future__ import annotations
-
 import datetime
 import functools
 import random

@@ -1,6 +1,4 @@
 """A consumer of a change stream that is killed at any event. At each checkpoint it must hold that snapshot."""
-from __future__ import annotations
-
 import random
 import re
 from collections import defaultdict

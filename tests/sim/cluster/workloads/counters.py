@@ -1,6 +1,4 @@
 """Conditional writes, increments and atomic batches on one hot row, whose history must be linearizable."""
-from __future__ import annotations
-
 import random
 
 from support.servers.counters import COLUMNS, Counter, errors_of

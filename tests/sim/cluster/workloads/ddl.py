@@ -1,6 +1,4 @@
 """Programs that create, alter and drop tables while others use them."""
-from __future__ import annotations
-
 import contextlib
 import random
 import time

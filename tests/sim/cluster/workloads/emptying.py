@@ -1,6 +1,4 @@
 """Deletes all data, for the checks that disk space is returned. The model does not follow, so no data check may."""
-from __future__ import annotations
-
 import kudu_storage.client as kudu
 from sim.cluster.run import Run
 

@@ -1,6 +1,4 @@
 """Which errors a client may see. Any error that neither a fault nor concurrent DDL explains is a violation."""
-from __future__ import annotations
-
 import contextlib
 import random
 import re

@@ -1,6 +1,4 @@
 """Programs that keep a client for a long time, and seldom use it."""
-from __future__ import annotations
-
 import random
 
 from sim.cluster.registry import workload

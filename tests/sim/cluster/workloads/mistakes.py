@@ -1,6 +1,4 @@
 """Programs with bugs. Each of their requests must be rejected with the right code, and must change nothing."""
-from __future__ import annotations
-
 import contextlib
 import random
 from collections.abc import Callable

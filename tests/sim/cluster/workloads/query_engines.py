@@ -1,6 +1,4 @@
 """Reads as Spark and Impala make them: a tablet is split into key ranges, and a join pushes a Bloom filter down."""
-from __future__ import annotations
-
 import contextlib
 import random
 import struct

@@ -1,6 +1,4 @@
 """RPCs to one replica, for what the client has no switch for. Nothing is retried."""
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any

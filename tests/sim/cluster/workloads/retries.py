@@ -1,6 +1,4 @@
 """Retries that arrive long after their write: after flushes, log GC, restarts, elections and tablet copies."""
-from __future__ import annotations
-
 import random
 import uuid
 

@@ -1,6 +1,4 @@
 """Programs that mostly read. Most write too, because a read promises most about its own client's writes."""
-from __future__ import annotations
-
 import contextlib
 import random
 

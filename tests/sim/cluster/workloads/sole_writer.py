@@ -2,8 +2,6 @@
 
 It also drops, adds and replaces ranges with the same bounds and with others. It stops after an unknown outcome.
 """
-from __future__ import annotations
-
 import functools
 import random
 from contextlib import suppress

@@ -1,6 +1,4 @@
 """Concurrent calls of update_where() and delete_where() on a few hot rows in several tablets."""
-from __future__ import annotations
-
 import contextlib
 import random
 import threading

@@ -2,8 +2,6 @@
 
 Nobody else writes the table, so a dict is its model. The program ends with the first call whose outcome is unknown.
 """
-from __future__ import annotations
-
 import contextlib
 import datetime
 import math

@@ -1,6 +1,4 @@
 """A user's program: a client whose calls are recorded in the model, and checked against it."""
-from __future__ import annotations
-
 import contextlib
 import random
 import socket

@@ -1,6 +1,4 @@
 """Upserts that arrive out of order in a table with a version column. A row must keep the greatest version."""
-from __future__ import annotations
-
 import random
 from collections import defaultdict
 

@@ -1,6 +1,4 @@
 """Programs that write rows, and now and then read them back."""
-from __future__ import annotations
-
 import asyncio
 import functools
 import random

@@ -1,6 +1,4 @@
 """One round of writes: operations are drawn and sent, and their outcomes are checked."""
-from __future__ import annotations
-
 import contextlib
 import functools
 from collections.abc import Callable, Iterator, Sequence

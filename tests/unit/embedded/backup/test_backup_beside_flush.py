@@ -1,6 +1,4 @@
 """A backup's superblock and log are of one moment, although the tablet flushes between the reading of the two."""
-from __future__ import annotations
-
 from support.files.backups import people, rows, rows_in, upsert
 
 from kudu_storage.embedded.backup import pinned_tablet

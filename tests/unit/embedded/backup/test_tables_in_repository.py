@@ -1,6 +1,4 @@
 """A repository restores the tables that were created or deleted after its last backup."""
-from __future__ import annotations
-
 from support.commands import succeeds
 from support.files.backups import rows_in
 from support.sharing import people_schema

@@ -1,6 +1,4 @@
 """No task waits for ever, or blocks its event loop, while another process holds a shared log or owns a tablet."""
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

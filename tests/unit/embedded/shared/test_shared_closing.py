@@ -1,6 +1,4 @@
 """Closing a guest reports each operation of its sessions that the owner has not confirmed."""
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import gc

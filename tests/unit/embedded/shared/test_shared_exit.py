@@ -1,6 +1,4 @@
 """Programs that exit without closing a shared log or tablet."""
-from __future__ import annotations
-
 import subprocess
 import sys
 import textwrap

@@ -1,6 +1,4 @@
 """What hosts and deployments do to shared directories: pools, cleaners, releases, access lists, gevent and eventlet."""
-from __future__ import annotations
-
 import contextlib
 import enum
 import errno

@@ -1,6 +1,4 @@
 """A shared log behaves like an unshared one. A second opening in one process is just like another process."""
-from __future__ import annotations
-
 import asyncio
 import errno
 import fcntl

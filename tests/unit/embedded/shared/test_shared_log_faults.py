@@ -1,6 +1,4 @@
 """One process of a shared log stands still or meets a failure at some step, and the others go on."""
-from __future__ import annotations
-
 import contextlib
 import errno
 import itertools

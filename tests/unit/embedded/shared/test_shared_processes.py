@@ -1,6 +1,4 @@
 """Shared logs and tablets in real processes, which fork, are killed, run gevent or belong to other users."""
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import multiprocessing

@@ -1,6 +1,4 @@
 """Every wait for an owner ends or says why it goes on, and a call that was given up stays given up."""
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

@@ -1,6 +1,4 @@
 """Bitshuffle against the slow twin, on every engine that this CPU has."""
-from __future__ import annotations
-
 import random
 import struct
 from collections.abc import Iterator

@@ -1,6 +1,4 @@
 """The block cache, driven by readers: bounded, scan-resistant, safe to share."""
-from __future__ import annotations
-
 import threading
 
 import pytest

@@ -1,6 +1,4 @@
 """Runs and blocks of byte strings against the slow twin."""
-from __future__ import annotations
-
 from contextlib import suppress
 
 import pytest

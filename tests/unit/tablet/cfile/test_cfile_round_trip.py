@@ -1,6 +1,4 @@
 """Column files that we wrote, read again: all types, encodings and codecs, any range, keys, filters, metadata."""
-from __future__ import annotations
-
 import bisect
 import errno
 import itertools

@@ -1,6 +1,4 @@
 """Every column file of the stopped servers, read by ours and by the slow twin."""
-from __future__ import annotations
-
 import functools
 from pathlib import Path
 from typing import Any

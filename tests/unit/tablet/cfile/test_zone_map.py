@@ -1,6 +1,4 @@
 """The zone map that a column file's writer adds: its entries, its size, and that it changes nothing else."""
-from __future__ import annotations
-
 import random
 from typing import Any
 

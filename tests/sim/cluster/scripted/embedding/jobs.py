@@ -1,6 +1,4 @@
 """A process that reads, backs up, expires and restores while the service writes, as cron would."""
-from __future__ import annotations
-
 import contextlib
 import functools
 import logging

@@ -1,6 +1,4 @@
 """A service with a log. A state is the tuple of all its entries' seeds, also of those that log GC has removed."""
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import functools

@@ -1,6 +1,4 @@
 """What a store has held or may have held. It is kept in a file that no fault touches, so it outlives each process."""
-from __future__ import annotations
-
 import functools
 import os
 import pickle

@@ -1,6 +1,4 @@
 """A process that opens a store with drawn options, calls its methods at random, and checks each result."""
-from __future__ import annotations
-
 import abc
 import contextlib
 import errno

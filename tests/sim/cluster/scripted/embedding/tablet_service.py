@@ -1,6 +1,4 @@
 """A service with a tablet. A state has the added columns with their defaults, and the rows by key."""
-from __future__ import annotations
-
 import contextlib
 import operator
 import time

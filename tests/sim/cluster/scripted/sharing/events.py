@@ -1,6 +1,4 @@
 """What the processes report, in the order in which it happened. The file is on no simulated disk."""
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Iterator

@@ -1,6 +1,4 @@
 """Checks the events of a shared log or tablet against what docs/shared.md and docs/log.md promise. Pure."""
-from __future__ import annotations
-
 import math
 from collections import defaultdict
 from dataclasses import dataclass

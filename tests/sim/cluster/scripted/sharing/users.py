@@ -1,6 +1,4 @@
 """The programs that have a shared directory open. Each thread repeats one task, and reports what it does."""
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import functools
