@@ -98,7 +98,7 @@ cdef inline bint _is_unfit(RowBatch batch, Cursor* rows, size_t cell_bytes_max, 
     return is_unfit or (key_bytes > key_bytes_max and head.data[0] in _INSERTS)
 
 
-def plain_cells(record, schema):
+cpdef plain_cells(record, schema):
     cdef tuple columns = tuple(schema.columns)
     cdef dict positions
     cdef Py_ssize_t i
