@@ -12,6 +12,7 @@ import sys
 from pathlib import Path
 from typing import ClassVar
 
+from Cython import __version__ as cython_version
 from Cython.Build import cythonize
 from Cython.Compiler.Options import get_directive_defaults
 from setuptools import Command, Extension, setup
@@ -20,6 +21,7 @@ from setuptools.command.build_ext import build_ext
 from setuptools.command.build_py import build_py
 
 ROOT = Path(__file__).parent
+PACKAGES = ("kudu_storage", "consensus", "kudu_servers")
 DEBUG = os.environ.get("KUDU_STORAGE_DEBUG") == "1"
 SANITIZE = os.environ.get("KUDU_STORAGE_SANITIZE", "")
 GENERATED = Path("build/cython")
@@ -50,17 +52,24 @@ get_directive_defaults()["callspec"] = "KUDU_HOT"
 
 def native_modules() -> list[Extension]:
     """Translate the modules whose sources, directives or build mode have changed, and return all of them."""
-    modules = [Extension(".".join(path.with_suffix("").parts), [str(path)])
-               for pattern in MODULES for path in sorted(Path().glob(pattern))]
-    stamp, settings = GENERATED / "settings", f"{DIRECTIVES} {SANITIZE}"
+    modules = [Extension(SHARED, [f"{SHARED.replace('.', '/')}.c"])]
+    modules += [Extension(".".join(path.with_suffix("").parts), [str(path)])
+                for pattern in MODULES for path in sorted(Path().glob(pattern))]
+    stamp, settings = GENERATED / "settings", f"{cython_version} {DIRECTIVES} {SANITIZE}"
     changed = not stamp.exists() or stamp.read_text() != settings
-    stamp.unlink(missing_ok=True)
-    gc.set_threshold(200_000)       # Otherwise Cython spends a fifth of its time on walks through its syntax trees.
-    multiprocessing.set_start_method("fork", force=True)        # The workers must inherit our settings.
-    modules = cythonize([Extension(SHARED, [f"{SHARED.replace('.', '/')}.c"]), *modules], build_dir=str(GENERATED),
-                        compiler_directives=DIRECTIVES, shared_utility_qualified_name=SHARED, force=changed,
-                        nthreads=CPU_COUNT, quiet=True)
-    stamp.write_text(settings)
+    sources = (path for package in PACKAGES for path in Path(package).rglob("*")
+               if path.suffix in {".pyx", ".pxd", ".h"})
+    if not changed and all(path.stat().st_mtime < stamp.stat().st_mtime for path in sources):
+        # cythonize() would begin anew, because pip installs Cython, with the files that we cimport, for each build.
+        for module in modules:
+            module.sources = [str(GENERATED / Path(module.sources[0]).with_suffix(".c"))]
+    else:
+        stamp.unlink(missing_ok=True)
+        gc.set_threshold(200_000)       # Otherwise Cython spends a fifth of its time on walks through its syntax trees.
+        multiprocessing.set_start_method("fork", force=True)        # The workers must inherit our settings.
+        modules = cythonize(modules, build_dir=str(GENERATED), compiler_directives=DIRECTIVES, force=changed,
+                            shared_utility_qualified_name=SHARED, nthreads=CPU_COUNT, quiet=True)
+        stamp.write_text(settings)
     # The largest come first, so that no CPU is left alone with one of them at the end.
     return sorted(modules, key=lambda module: -os.path.getsize(module.sources[0]))
 
