@@ -69,6 +69,7 @@ class ChangeFeed:
         self._reading: _Reading | None = None
         self._is_due = True                 # the next round begins without a wait
         self._began_at = self._looked_up_at = 0.0       # by the loop's clock
+        self._without_loss: object = None       # the position and the tablets that were last found to lack none
 
     @property
     def holds_scanners(self) -> bool:
@@ -162,6 +163,8 @@ class ChangeFeed:
     async def _require_no_lost_tablet(self, layout: Layout) -> None:
         """Raise HistoryDiverged if the round would drop a range that was not dropped."""
         position = self.rounds.position
+        if (position, layout.tablets) == self._without_loss:
+            return
         vanished = await vanished_tablets(self.cluster, self._table, (position.tablets, position.new_tablets),
                                           position.timestamp or position.until, layout.tablets, self._timeout_s)
         if vanished.lost:
@@ -169,6 +172,7 @@ class ChangeFeed:
         if vanished.replaced and self.refuses_replaced and position.schema is not None:
             raise HistoryDiverged(f"tablet {vanished.replaced[0]} of the source, table {layout.table_name!r}, was "
                                   "replaced by an empty one")
+        self._without_loss = position, layout.tablets
 
     async def _check(self, until: int, layout: Layout) -> Checked | None:
         """Check the tablets of the next round. Returns None if one of them was dropped meanwhile."""
