@@ -256,7 +256,7 @@ def test_the_lazy_frames_and_datasets_of_a_local_table_need_no_majority(cluster,
     cluster.kill(cluster.leader(table), others(cluster, cluster.leader(table))[0], *cluster.masters)
     source = local._frame_source()      # Their engines' threads cannot run on the simulated kernel.
     for part in source, *source.split(()):
-        assert [row for block in part.scan(["price"], (), None, ReadPoint()) for row in block.to_rows()] == [(0,)]
+        assert [row for block in part.scan(["price"], (), None, ReadPoint()) for row in block.to_tuples()] == [(0,)]
     with pytest.raises(KuduTimedOut):
         list(local._scan_source().scan(["price"], (), None, ReadPoint()))
 
