@@ -43,9 +43,14 @@ def schema() -> kudu.Schema:
 
 def insert(tablet: Tablet, ids: range, mode: str = "manual") -> None:
     session = tablet.new_session(mode)
-    for number in ids:
-        session.apply(session.new_insert({"id": number, "v": str(number)}))
-    session.flush()
+    try:
+        for number in ids:
+            session.apply(session.new_insert({"id": number, "v": str(number)}))
+        session.flush()
+    except BaseException:
+        if mode == "manual":
+            session.discard()       # Closing the tablet would raise for the rows of a dropped session.
+        raise
 
 
 def change(tablet: Tablet, ids: range) -> None:
