@@ -13,6 +13,7 @@ from kudu_servers.base.flags import IGNORED
 from kudu_servers.local.cluster import LocalCluster
 from kudu_servers.local.layout import count_of, kept_ports
 from kudu_servers.local.supervisor import KEEP_TABLES
+from kudu_storage.common.process.shadowing import check_consensus_is_ours
 from kudu_storage.common.shell import command
 from kudu_storage.fs.files.presence import exists
 lazy from kudu_servers.local.control_shell import serve
@@ -57,6 +58,7 @@ def up(tservers: int | None, folder: Path | None, masters: int | None, rpc_base_
 
     Scripts wait for the last line: `ready masters=HOST:PORT[,...]`.
     """
+    check_consensus_is_ours()
     kept = {} if folder is None else kept_ports(folder)
     if tservers is None:
         tservers = count_of("tserver", kept) or 3
@@ -115,6 +117,7 @@ def _greeting(cluster: LocalCluster, *, is_kept: bool) -> str:
 @_with_engine
 def quickstart(engine: str) -> None:
     """Start a cluster, write rows, kill the leader, and verify that no row was lost. Removes its files."""
+    check_consensus_is_ours()
     last = time.monotonic()
     with contextlib.closing(steps(engine)) as done:
         for step in done:
@@ -126,6 +129,7 @@ def quickstart(engine: str) -> None:
 @click.group()
 def test() -> None:
     """Run clusters for the test suites of other programs."""
+    check_consensus_is_ours()
 
 
 @test.command("mini_cluster")

@@ -58,7 +58,8 @@ def test_a_projects_own_consensus_package_stops_no_fixture_and_is_named_by_comma
     cause = f"{(tmp_path / 'consensus').resolve()} shadows the package `consensus` of kudu-storage"
     said = run_python(tmp_path, "pytest")
     assert "1 failed, 1 passed" in said and "Left contains one more item" in said, said
-    assert cause in run_python(tmp_path, "kudu_storage", "up", "--help")
+    assert cause in run_python(tmp_path, "kudu_storage", "quickstart")
+    assert cause in run_python(tmp_path, "kudu_storage", "tserver", "run", "--help")
 
 
 def test_an_unknown_client_option_is_refused_before_anything_starts() -> None:

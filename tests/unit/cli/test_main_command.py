@@ -68,7 +68,7 @@ except SystemExit as end: assert end.code == 0""")
 def test_every_command_in_the_table_is_there(name: str) -> None:
     command, text = COMMANDS[name]
     assert isinstance(command(), click.Command) and command().name == name
-    assert text in run("--help").stdout
+    assert text in " ".join(run("--help").stdout.split())
 
 
 @pytest.mark.slow
