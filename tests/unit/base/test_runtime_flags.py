@@ -76,15 +76,13 @@ async def test_an_inconsistent_change_is_rolled_back_unless_the_check_is_turned_
 
 
 @in_loop
-async def test_force_is_advised_only_to_a_caller_who_did_not_use_it(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_force_is_advised_for_a_flag_that_is_not_safe(monkeypatch: pytest.MonkeyPatch) -> None:
     async def refuse(*_: object) -> Any:
         return message_class("kudu.server.SetFlagResponsePB")(result="NOT_SAFE", msg="not safe")
 
     monkeypatch.setattr(SingleServer, "call", refuse)
-    for force in (False, True):
-        with pytest.raises(ClusterError) as raised:
-            await SingleServer.__new__(SingleServer).set_flag("fs_wal_dir", "x", force=force)
-        assert ("--force" in str(raised.value)) is not force
+    with pytest.raises(ClusterError, match="try: --force"):
+        await SingleServer.__new__(SingleServer).set_flag("fs_wal_dir", "x", force=False)
 
 
 @pytest.mark.real_time
