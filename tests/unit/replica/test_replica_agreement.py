@@ -489,7 +489,8 @@ async def test_the_file_keeps_its_form(tmp_path):
         a = group.replicas["a"]
     stored = decode_checked((tmp_path / record_of(a)).read_bytes(), dict)
     assert not any(stored.pop("versions").values())
-    assert stored == {"outcomes": [2, 2, [2], ["ValueError"]], "agreed_index": 2, "is_open": False, "diverged_index": 0}
+    assert stored == {"outcomes": [2, 2, [2], ["ValueError\t3200aae08de1"]], "agreed_index": 2, "is_open": False,
+                      "diverged_index": 0}
 
 
 # -- versions ----------------------------------------------------------------------------------------------------------
