@@ -162,7 +162,7 @@ class CheckedWrites(Statement):
 
     def _change(self, batch: Any) -> None:
         first = batch.num_columns - len(self._query.returned_names)
-        as_read: Any = _as_stream(batch.select([*range(len(self._keys)), *range(first, batch.num_columns)]))
+        as_read: Any = _OwnBatch(batch.select([*range(len(self._keys)), *range(first, batch.num_columns)]))
         if len(as_read.schema) < len(self.read):
             found = self._looked_up(self._keys_of(batch))       # A range partition may have been dropped.
             batch = batch.filter([row is not None for row in found])
@@ -189,7 +189,7 @@ class CheckedWrites(Statement):
                 self._send(op, batch.take(list(chosen)), self._stream(read, chosen.values()))
         changed = self._keys_in(self._changed) if plain else set()
         if unchecked := [place for place, key in plain.items() if key not in changed]:
-            self.add(self._target.write(_as_stream(batch.take(unchecked)), "upsert"))
+            self.add(self._target.write(_OwnBatch(batch.take(unchecked)), "upsert"))
 
     def _looked_up(self, keys: Sequence[Key]) -> list[Any]:
         """Return the rows as the evaluation has seen them."""
@@ -204,7 +204,7 @@ class CheckedWrites(Statement):
         return ArrowStream(schema, [ColumnBlock.from_tuples(schema, cells)], strings_as_binary=True)
 
     def _send(self, op: RowOp, operations: Any, as_read: Any) -> None:
-        for request in self.requests(op, _as_stream(operations), as_read):
+        for request in self.requests(op, _OwnBatch(operations), as_read):
             self.note(request, self._target.table._write_operations(request, self._target.timeout_s))
 
     def _keys_of(self, batch: Any) -> list[Key]:
@@ -234,6 +234,11 @@ def _bits(values: Any) -> list[Any]:
                  else values).to_pylist())
 
 
-def _as_stream(batch: Any) -> RowStream:
-    """Stored cells that Python cannot read pass without a warning only in a stream of ours."""
-    return RowStream(batch.schema, [batch], lambda: None)
+class _OwnBatch:
+    """Stored cells that Python cannot read pass without a warning only in a stream of one of our classes."""
+
+    def __init__(self, batch: Any) -> None:
+        self.schema, self._batch = batch.schema, batch
+
+    def __arrow_c_stream__(self, requested_schema: object = None) -> object:
+        return self._batch.__arrow_c_stream__()
