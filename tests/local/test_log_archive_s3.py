@@ -6,6 +6,8 @@ import signal
 import subprocess
 import sys
 import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from pyarrow.fs import FileSystem
@@ -129,6 +131,47 @@ def test_a_segment_takes_eleven_requests(tmp_path, relay, address):
             log.append(os.urandom(size))
             log.flush_archive()
     assert 1000 - relay.requests_left == 11      # The last one asks whether the directory has been replaced.
+
+
+@pytest.mark.parametrize("options", ["", "&tls_verify_certificates=true"])
+def test_a_small_file_is_written_with_one_request_and_read_with_two(relay, address, options):
+    path, requests = root_of(address + options) / "file", itertools.count()
+    relay.before_request = lambda: next(requests)
+    path.write_bytes(b"content")
+    assert next(requests) == 1
+    assert path.read_bytes() == b"content" and next(requests) == 4
+
+
+def test_opening_a_store_during_requests_stops_no_other_thread(port, relay, monkeypatch):
+    """The relay needs the GIL, so a thread that waited with it would make the request time out."""
+    def keep_listing():
+        while not is_done.is_set():
+            began = time.monotonic()
+            busy.iterdir()
+            assert time.monotonic() - began < 10
+
+    address = limited_address(monkeypatch, port, "bucket/busy")     # Keys in an address need no lock of pyarrow's.
+    busy, is_done = root_of(address.replace(f":{port}", f":{relay.port}")), threading.Event()
+    relay.before_request = lambda: is_done.wait(0.02)
+    with ThreadPoolExecutor(1) as thread:
+        listing = thread.submit(keep_listing)
+        try:
+            for _ in range(20):
+                listing.done() or root_of(address)
+        finally:
+            is_done.set()
+    listing.result()
+
+
+def test_a_store_that_is_open_is_opened_again_while_a_request_hangs(relay, address):
+    root, is_held, may_go = root_of(address), threading.Event(), threading.Event()
+    relay.before_request = lambda: is_held.is_set() or (is_held.set(), may_go.wait())
+    with ThreadPoolExecutor(1) as thread:
+        try:
+            listing = thread.submit(root.iterdir)
+            assert is_held.wait(60) and root_of(address).iterdir() == [] and not listing.done()
+        finally:
+            may_go.set()
 
 
 @pytest.mark.parametrize("theirs", [b"ours", b"theirs"])

@@ -9,23 +9,31 @@
   both are flushed at its last signal.
 - An object is closed before those that it uses. That is the newest first, but after all that are marked `is_early`,
   because they may use objects that are newer than themselves.
+- The process waits for what its other threads are closing.
 - A process whose sessions could not be written exits with 120, as Python does if it cannot flush its own streams.
 """
+import _thread
 import atexit
+import contextlib
 import os
 import sys
 import threading
+import time
 import weakref
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from typing import Any, ClassVar, Final, NoReturn
 lazy from multiprocessing import current_process, parent_process
 
 from kudu_storage.common.process.forks import after_fork_in_child
+from kudu_storage.common.process.unpatched import original
 
 _flushes: list[Callable[[], None]] = []
 _endings: list[Callable[[], None]] = []
 _worker_flushes: list[Callable[[], None]] = []
+_last_steps: list[Callable[[], None]] = []
+_finalizer_watchers: list[Callable[[], None]] = []
 _FLUSH_FAILED: Final = 120
+_POLL_S: Final = 0.005
 
 
 def at_process_end(*, flush: Callable[[], None] = lambda: None, end: Callable[[], None]) -> None:
@@ -37,6 +45,15 @@ def at_process_end(*, flush: Callable[[], None] = lambda: None, end: Callable[[]
 def at_worker_end(flush: Callable[[], None]) -> None:
     """Register what stands in for a kind of `Finalizer` in a worker, which calls none."""
     _worker_flushes.append(flush)
+
+
+def after_finalizers(step: Callable[[], None]) -> None:
+    """Register the shutdown of a library that finalizers use. Only the interpreter's own exit needs it."""
+    _last_steps.append(step)
+
+
+def when_finalizer_is_added(watcher: Callable[[], None]) -> None:
+    _finalizer_watchers.append(watcher)
 
 
 def main_has_ended() -> bool:
@@ -89,10 +106,24 @@ class Finalizer:
                  is_early: bool = False) -> None:
         self.is_early = is_early        # It may use newer objects, so it is closed before them.
         _finalizers[self] = weakref.ref(owner, self), function, arguments
+        _call_each(_finalizer_watchers)
 
     def __call__(self, _: object = None) -> None:
-        if (found := _finalizers.pop(self, None)) is not None:
-            found[1](*found[2])
+        with self.held():
+            if (found := _finalizers.pop(self, None)) is not None:
+                found[1](*found[2])
+
+    @contextlib.contextmanager
+    def held(self) -> Iterator[None]:
+        """Make other threads' calls, and the end of the process, wait for a block that does the function's work."""
+        thread = original(_thread, "get_ident")()
+        try:
+            while _holders.setdefault(self, thread) != thread:
+                original(time, "sleep")(_POLL_S)
+            yield
+        finally:
+            if _holders.get(self) == thread:
+                del _holders[self]
 
     @property
     def is_pending(self) -> bool:
@@ -104,6 +135,8 @@ class Finalizer:
 
 
 _finalizers: dict[Finalizer, tuple[weakref.ref[object], Callable[..., object], tuple[Any, ...]]] = {}    # oldest first
+_holders: dict[Finalizer, int] = {}     # the thread that holds each
+after_fork_in_child(_holders.clear)
 
 
 def _call_each(functions: Iterable[Callable[[], None]]) -> None:
@@ -125,10 +158,21 @@ class _AtExit:
         _call_each(_flushes)
 
 
-def _end_process(_: object) -> None:
+def end_sessions() -> None:
     _call_each(_endings)
-    newest_first = list(_finalizers)[::-1]
+
+
+def call_finalizers() -> bool:
+    """Call all finalizers, and wait for those that other threads hold. Returns whether there were any."""
+    newest_first = [*_finalizers, *_holders][::-1]
     _call_each(sorted(newest_first, key=lambda finalizer: not finalizer.is_early))
+    return bool(newest_first)
+
+
+def _end_process(_: object) -> None:
+    end_sessions()
+    call_finalizers()
+    _call_each(_last_steps)
     if _FailingStderr.pid == os.getpid() and not _ends_by_exception():
         sys.stderr = _FailingStderr()
 
@@ -177,6 +221,7 @@ def _watch_worker() -> None:
 
 def _end_worker(**_: object) -> None:
     _call_each([*_endings, *_worker_flushes])
+    _call_each(list(_holders))
 
 
 def _watch_celery_child() -> None:

@@ -24,7 +24,7 @@ from kudu_storage.common.limits import MIB
 from kudu_storage.common.process.extras import import_pyarrow
 from kudu_storage.errors import DiskError, InvalidArgument
 from kudu_storage.fs.object_stores.calls import Calls
-from kudu_storage.fs.object_stores.forked import FileSystems, in_flight, keep_for_children, spare_for
+from kudu_storage.fs.object_stores.forked import alone, file_system_for, in_flight, manage_sdk
 
 SCHEMES: Final = {"s3": "s3", "s3a": "s3", "gs": "gs", "hdfs": "hdfs"}      # with pyarrow's name for each
 # A second "@", or one after a slash, may be the end of a secret that was not encoded.
@@ -70,22 +70,22 @@ class StoreAddress:
         return cls(f"hdfs://{host}{port}" if scheme == "hdfs" else f"{scheme}://", url, tuple(secrets),
                    f"{scheme}://{host}{port}{path.rstrip('/')}")
 
-    @staticmethod
-    def import_file_systems() -> Any:
+    def import_file_systems(self) -> Any:
         """Return the module pyarrow.fs. Raises MissingExtra."""
         import_pyarrow()
-        return importlib.import_module("pyarrow.fs")
+        module = importlib.import_module("pyarrow.fs")
+        if self.is_s3:
+            manage_sdk()        # The store may first be opened while the process exits.
+        return module
 
     def open(self) -> RemotePath:
         """Return the directory that the address names, which need not exist. Raises DiskError or MissingExtra."""
         module, calls = self.import_file_systems(), Calls(_CALL_S_MAX, in_flight if self.is_s3 else nullcontext)
         with self.translating_errors("open the store", None):
-            if not self.is_s3:
-                files, key = calls.run(lambda: module.FileSystem.from_uri(self.url))
-            elif (inherited := spare_for(self.url)) is not None:
-                files, key = inherited.spare, inherited.root_key
+            if self.is_s3:
+                files, key = file_system_for(calls, self.url, lambda: calls.run(lambda: self._connect_to_s3(module)))
             else:
-                files, key = calls.run(lambda: self._connect_to_s3(module, calls))
+                files, key = calls.run(lambda: module.FileSystem.from_uri(self.url))
         root_key = key.rstrip("/") or "/"
         return RemotePath(root_key, _Store(self, root_key, files, calls))
 
@@ -93,18 +93,17 @@ class StoreAddress:
     def is_s3(self) -> bool:
         return self.prefix == "s3://"
 
-    def _connect_to_s3(self, module: Any, calls: Calls) -> tuple[Any, str]:
-        files, key = module.FileSystem.from_uri(self.url)
-        if _S3_ADDRESS_OPTIONS.isdisjoint(parse_qs(self.url.partition("?")[2])):
-            _, (settings,) = files.__reduce__()     # the arguments of its constructor
-            settings.update(request_timeout=_S3_SILENCE_S, retry_strategy=module.AwsDefaultS3RetryStrategy(_S3_RETRIES))
-            if "allow_delayed_open" in settings:    # A small file then takes one request instead of three.
-                settings["allow_delayed_open"] = True
-            files, spare = module.S3FileSystem(**settings), module.S3FileSystem(**settings)
-        else:
-            spare, _ = module.FileSystem.from_uri(self.url)
-        keep_for_children(calls, FileSystems(self.url, key, files, spare))
-        return files, key
+    def _connect_to_s3(self, module: Any) -> tuple[str, Any, Any]:
+        options = self.url.partition("?")[2]
+        # With this option, writing a small file takes one request instead of three.
+        url = f"{self.url.partition('?')[0]}?allow_delayed_open=true&{options}".rstrip("&")
+        files, key = module.FileSystem.from_uri(url)
+        if not _S3_ADDRESS_OPTIONS.isdisjoint(parse_qs(options)):
+            return key, files, module.FileSystem.from_uri(url)[0]
+        _, (settings,) = files.__reduce__()     # the arguments of its constructor
+        settings.update(request_timeout=_S3_SILENCE_S, retry_strategy=module.AwsDefaultS3RetryStrategy(_S3_RETRIES))
+        with alone():       # Unlike from_uri(), the constructor keeps the GIL.
+            return key, module.S3FileSystem(**settings), module.S3FileSystem(**settings)
 
     @contextmanager
     def translating_errors(self, action: str, path: str | None) -> Iterator[None]:

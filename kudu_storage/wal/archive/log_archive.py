@@ -13,7 +13,6 @@
 It holds no reference to the Log and takes none of its locks, so neither waits for the other.
 """
 import _thread
-import atexit
 import contextlib
 import copy
 import functools
@@ -148,8 +147,6 @@ class LogArchive(ArchivePort):
     def start(self) -> None:
         self._record_location()
         self._recorder.look_for_gap()
-        if self.options.address is not None:
-            _register_exit()
         if not self._archiver.watch(self):
             _log.warning("log %s: no thread can be started to archive it, so only flush_archive() and close() do",
                          self._directory.path)
@@ -531,19 +528,3 @@ class LogArchive(ArchivePort):
         self._retry_at = time.monotonic() + backoff_s(_RETRY_FIRST_S, self._failure_count, _RETRY_MAX_S)
         self._failure_count += 1
         self._failure = self._attempt_count, error
-
-
-@functools.cache
-def _register_exit() -> None:
-    """Run before pyarrow's stores are shut down, which may happen before logs that were left open are closed."""
-    atexit.register(_finish_object_stores)
-
-
-def _finish_object_stores() -> None:
-    archives = [log for log in process_archiver().logs() if isinstance(log, LogArchive) and log.options.address]
-    for archive in archives:
-        with contextlib.suppress(KuduStorageError):     # Closing the log reports it.
-            archive._writer.flush(PATIENCE_S)
-        archive.finish()
-    for archive in archives:
-        archive.place.is_shut_down = True

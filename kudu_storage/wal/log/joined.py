@@ -95,7 +95,7 @@ class JoinedBackend(WritableBackend):
             return
         if os.getpid() == self.pid:
             _wait_for_queue(self.writer, timeout_s, is_patient=is_patient)
-        with uninterrupted, limited(timeout_s):
+        with uninterrupted, limited(timeout_s), self._finalizer.held():
             if self.is_closed:
                 return
             self.is_closed = True

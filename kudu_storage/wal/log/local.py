@@ -79,7 +79,7 @@ class LocalBackend(WritableBackend):
         with self.mutex if os.getpid() == self.pid else contextlib.nullcontext():
             if self.is_closed:
                 return
-            with self._atomic_step():
+            with self._atomic_step(), self._finalizer.held():
                 self.is_closed = True
                 self._finalizer.detach()
                 try:
