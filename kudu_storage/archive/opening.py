@@ -32,6 +32,7 @@ from kudu_storage.archive.stored.files import Repository, is_there
 from kudu_storage.archive.succeeding import begin, is_here, names_of_successor, replaced_error, take_over
 from kudu_storage.common.background.deferred_logging import get_logger
 from kudu_storage.common.background.openings import Closable
+from kudu_storage.common.process.sigterm import close_on_sigterm
 from kudu_storage.common.shell import command
 from kudu_storage.errors import (
     DirectoryLocked,
@@ -59,6 +60,7 @@ _POLL_S: Final = 0.02
 def open_restored[Store: Closable](open_store: Callable[[], Store], roots: ServerRoots, location: str,
                                    key: bytes | None, timeout_s: float | None) -> Store:
     """Restore a directory if it is missing, open it, and make it the service. Raises as restore()."""
+    close_on_sigterm()
     root, deadline, since = roots.wal_root, time.monotonic() + (math.inf if timeout_s is None else timeout_s), 0
 
     def pause() -> None:
