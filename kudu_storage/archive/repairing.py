@@ -1,25 +1,29 @@
-"""Lets a repair read the backups in a repository, which may have log segments that the archive no longer has."""
+"""`kudu_storage.repair()`, and how a repair takes log segments, blocks and rows from backups."""
 import contextlib
 import itertools
 import os
-from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from datetime import datetime
 from functools import cache, partial
 from pathlib import Path
 
 from kudu_storage.archive import access
 from kudu_storage.archive.access import AnyPath
+from kudu_storage.archive.restoring import restore
 from kudu_storage.archive.stored.files import Repository
 from kudu_storage.archive.stored.packs import PackedFile, Packs
 from kudu_storage.archive.stored.records import Record, read_records
 from kudu_storage.common import arguments
 from kudu_storage.embedded.repair.api import RepairResult, run_repair
 from kudu_storage.embedded.repair.request import Request
-from kudu_storage.errors import CorruptionError, InvalidArgument, MissingKey
-from kudu_storage.fs.files.key_providers import provider_of
-from kudu_storage.fs.files.layout import WALS, segment_sequence
+from kudu_storage.errors import CorruptionError, InvalidArgument, LossNotAccepted, MissingKey, NotFound, Unsupported
+from kudu_storage.fs.files.key_providers import KeyProvider, provider_of
+from kudu_storage.fs.files.layout import TABLET_META, WALS, segment_sequence
+from kudu_storage.fs.files.presence import is_dir
 from kudu_storage.fs.files.scratch import scratch_directory
 from kudu_storage.fs.object_stores.paths import Location
 from kudu_storage.fs.roots import server_roots
+from kudu_storage.replay.rebuild_api import rebuild
 from kudu_storage.wal.fill.copies import Backups, LogFiles
 from kudu_storage.wal.options import check_types
 from kudu_storage.wal.tools.repair_steps import Keep
@@ -30,7 +34,7 @@ class StoredBackups(Backups):
 
     def copies(self, source: str, tablet_id: bytes, stack: contextlib.ExitStack) -> list[LogFiles]:
         repository, log_id = Repository(source), tablet_id.decode("ascii", "replace")
-        if not (records := list(_records_of(repository, [log_id]))):
+        if not (records := list(_records_of(repository, log_id))):
             return []
         scratch, found = stack.enter_context(scratch_directory()), []
         paths: dict[object, Callable[[], str]] = {}     # by content, since most segments are in many backups
@@ -47,18 +51,35 @@ class StoredBackups(Backups):
                                       partial(_path_among, segments), tablet_id))
         return found
 
-    def name_of(self, source: str, tablet_ids: Collection[str]) -> str | None:
-        return next((record.name for _, record in _records_of(Repository(source), tablet_ids)), None)
+    def directories(self, source: str, tablet_id: str, stack: contextlib.ExitStack) -> Iterator[Path]:
+        if is_dir(Path(source, TABLET_META)):
+            yield Path(source)
+            return
+        for home, record in _records_of(repository := Repository(source), tablet_id):
+            with contextlib.suppress(CorruptionError, MissingKey):
+                scratch = stack.enter_context(scratch_directory())
+                Packs(repository, home, access.key_of(record, scratch)).unpack(record.packs, scratch / record.id,
+                                                                               lambda *_: None)
+                yield scratch / record.id
+
+    def restore(self, source: str, tablet_id: str, surviving: Path, out: Path, key: KeyProvider | None
+                ) -> datetime | None:
+        with contextlib.suppress(CorruptionError, InvalidArgument, LossNotAccepted, MissingKey, NotFound, Unsupported):
+            if is_dir(Path(source, TABLET_META)):
+                return rebuild(source, out, archive=surviving, tablet_id=tablet_id)[0].last_time
+            name = next((record.name for _, record in _records_of(Repository(source), tablet_id)), tablet_id)
+            return restore(source, name, out, tables=[tablet_id], surviving=surviving, key=key).results[0].last_time
+        return None
 
 
-def _records_of(repository: Repository, tablet_ids: Collection[str]) -> Iterator[tuple[Location, Record]]:
-    """Yield the backups that have one of these logs, the newest first, each with the directory of its name."""
+def _records_of(repository: Repository, tablet_id: str) -> Iterator[tuple[Location, Record]]:
+    """Yield the backups that have a log, the newest first, each with the directory of its name."""
     found: list[tuple[Location, Record]] = []
     with contextlib.suppress(NotADirectoryError, PermissionError):
         for home in repository.homes():
             with contextlib.suppress(PermissionError):      # Other users may share the repository.
                 found += zip(itertools.repeat(home), read_records(home)[0])
-    return (one for one in sorted(found, key=lambda one: -one[1].started) if one[1].ends.keys() & set(tablet_ids))
+    return (one for one in sorted(found, key=lambda one: -one[1].started) if tablet_id in one[1].ends)
 
 
 def _content_of(file: PackedFile) -> object:
@@ -85,17 +106,18 @@ def repair(path: AnyPath, *, sources: Iterable[AnyPath] = (), accept_loss: bool 
     """Repair a stopped log, or the embedded tablets of a directory, in place. The store then opens.
 
     It reads the whole store, makes again what can be derived, and sets aside every file that it replaces. It needs room
-    only for the segments that it changes, unless it has to rebuild a tablet from its log. After a kill, call it again.
+    for the segments and rowsets that it changes, and in TMPDIR for a tablet that it rebuilds or takes from a backup.
+    After a kill, call it again.
 
     Args:
         path: The directory that is passed to `Log.open()` or `Tablet.open()`.
-        sources: Repositories, backups or archives from which gaps in the log are filled, besides the log's own archive
-            if that is a directory. They also supply a lost instance file with the wrapped key, unless they are at a
-            URL.
+        sources: Repositories, backups or archives from which lost entries and rows are taken, besides the log's own
+            archive if that is a directory. They also supply a lost instance file with the wrapped key, unless they are
+            at a URL.
         accept_loss: Go on without the data that cannot be recovered.
         keep: Whether a log with a gap keeps its "oldest" entries, up to the gap, or its "newest", after it. By default
             it keeps the part with more entries that a consumer has yet to read, or without consumers the larger part.
-            A tablet decides by itself, so that its rows lack no earlier write.
+            A tablet keeps the writes on both sides.
         table_name: The name of a table whose tablet metadata is lost; "table" by default.
         recreate_missing: Take a missing data or metadata directory for lost, and not for being elsewhere.
         dry_run: Change nothing, and return the first steps. Running those may reveal more.

@@ -19,8 +19,8 @@ lazy from kudu_storage.wal.tools.repair_steps import Keep, Step
 @click.command(cls=FlagCommand)
 @click.argument("directory", metavar="DIR", type=click.Path(exists=True, file_okay=False))
 @click.option("--from", "sources", multiple=True, metavar="SOURCE",
-              help="Fill corrupt or missing entries from this repository, backup or archive, besides the log's own "
-                   "archive if that is a directory. It can be repeated.")
+              help="Take corrupt or missing entries and rows from this repository, backup or archive, besides the "
+                   "log's own archive if that is a directory. It can be repeated.")
 @click.option("--accept-loss", "--accept_loss", is_flag=True,
               help="Go on without the data that cannot be recovered. Otherwise it is only listed.")
 @click.option("--keep", type=click.Choice(["oldest", "newest"]),
@@ -40,8 +40,9 @@ def repair(directory: str, sources: tuple[str, ...], accept_loss: bool, keep: Ke
            recreate_missing: bool, dry_run: bool, fs_data_dirs: str, fs_metadata_dir: str) -> None:
     """Repair the stopped log or the embedded tablets in DIR, in place.
 
-    It makes again what can be derived, fills gaps from other copies, and sets aside every file that it replaces. It
-    loses data only with --accept-loss. After an interruption, run it again. The exit code is 0 only if the store opens.
+    It makes again what can be derived, takes what other copies have, and sets aside every file that it replaces. It
+    names what cannot be read, and gives that up only with --accept-loss. After an interruption, run it again. The exit
+    code is 0 only if the store opens.
     """
     def say(step: Step) -> None:
         click.echo(step.text + "".join(f"\n  This gives up {loss}." for loss in step.losses))

@@ -38,7 +38,6 @@ lazy from kudu_storage.wal.tools.dump import dump_segment
 lazy from kudu_storage.wal.tools.export import export as run_export
 lazy from kudu_storage.wal.tools.grep import grep as run_grep
 lazy from kudu_storage.wal.tools.offline_log import OfflineLog
-lazy from kudu_storage.wal.tools.repair import FillReport
 lazy from kudu_storage.wal.tools.repair import repair as run_repair
 lazy from kudu_storage.wal.tools.stat import stat as run_stat
 lazy from kudu_storage.wal.tools.tail import tail as run_tail
@@ -325,13 +324,11 @@ def repair(directory: str, out: str, sources: tuple[str, ...], key_files: tuple[
         for piece in result.pieces:
             reason = f": {piece.reason}" if piece.reason else ""
             click.echo(f"{piece.name}  {piece.action:<8}  {piece.entries} entries, {piece.bytes} bytes{reason}")
-        for line in (*result.filled, *result.missing) if isinstance(result, FillReport) else ():
+        for line in *result.filled, *result.missing:
             click.echo(str(line))
         success = "nothing is known to be missing" if sources else "nothing was left out"
         click.echo(success if result.complete else "the copy is incomplete: see above")
-    if isinstance(result, FillReport):
-        _finish((), result.notes, is_ok=result.complete)
-    _finish(result.problems, is_ok=result.complete)
+    _finish(() if sources else result.problems, result.notes, is_ok=result.complete)
 
 
 @wal.command("reset_archive")

@@ -23,6 +23,16 @@ def is_loss(error: BaseException) -> bool:
 
 
 @contextlib.contextmanager
+def unless_lost() -> Iterator[None]:
+    """Leave the block if it meets lost data. Other errors, such as a shortage, are raised."""
+    try:
+        yield
+    except (KuduStorageError, OSError) as error:
+        if not is_loss(error):
+            raise
+
+
+@contextlib.contextmanager
 def disk_errors(what: str, path: str) -> Iterator[None]:
     """Convert an OSError of the block, unless it is already one of ours. `path` is used if it names no file."""
     try:

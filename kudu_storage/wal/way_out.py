@@ -16,7 +16,7 @@ from kudu_storage.wal.manifest import WAY_OUT
 lazy from kudu_storage.fs.object_stores.paths import address_prefix
 lazy from kudu_storage.wal.archive_record import read_record
 
-LOST_ROWSET: Final = "the rows in a rowset with a bad block, unless a log has all operations"
+LOST_ROWSET: Final = "the rows that cannot be read, unless the log or a backup has them"
 KEY_HINT: Final = "it asks for the file with the key, which --encryption_key_file also names"
 
 
@@ -50,7 +50,7 @@ def way_out(log_directory: str) -> str:
     """Return the advice for a bad segment of a log that is open."""
     is_tablet = tablet_id_by_path(log_directory) is not None
     roots = single_root(os.path.join(log_directory, os.pardir, os.pardir) if is_tablet else log_directory)
-    loss = "the writes from there on that were not flushed" if is_tablet else "all entries on one side of the gap"
+    loss = "the earlier snapshots" if is_tablet else "all entries on one side of the gap"
     return unplanned_advice(roots, f"what no archive has of these entries, and then {loss}") \
         if is_embedded(roots.wal_root) else WAY_OUT
 

@@ -37,6 +37,8 @@ NOT_PRINTED_BY = {
     # A check restores the latest state.
     "kudu_storage.replay.rebuilding:Rebuilding._require_time": ("archive check",),
 }
+# Definitions that catch the errors of all that they call.
+SILENT = {"kudu_storage.archive.repairing:StoredBackups.restore"}
 # Definitions that print their options as parts of a complete command.
 COMMAND_PRINTED_BY = {"kudu_storage.wal.way_out:accepting_command": "repair",
                       "kudu_storage.wal.way_out:repair_command": "repair"}
@@ -143,7 +145,7 @@ def definition_of(name: str) -> Definition | None:
 
 
 def reached_by(command: click.Command) -> Iterator[tuple[str, Definition]]:
-    seen, attributes, unused_methods, todo = set(), set(), defaultdict(list), []
+    seen, attributes, unused_methods, todo = set(SILENT), set(), defaultdict(list), []
     callback = command.callback
     while callback is not None:     # and each decorator's wrapper
         todo.append(f"{callback.__globals__['__name__']}:{callback.__code__.co_qualname.partition('.')[0]}")

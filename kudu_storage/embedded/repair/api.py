@@ -55,15 +55,19 @@ def run_repair(request: Request, *, accept_loss: bool, dry_run: bool = False, di
             sources.enter_context(offered(request.provider))        # A backup has its own copy of the wrapped key.
             if not dry_run:
                 _lock(request, is_log, disk, locks)
-            steps = _log_steps(request, sources) if is_log else root_steps(request, sources, reads_blocks=True)
+            steps = _log_steps(request, sources) if is_log else root_steps(request, sources, is_thorough=True)
             if not dry_run:
                 request.require_accepted(steps, accept_loss)
             for step in steps:
                 on_step(step)
             done += steps
+            if not (steps or is_log or request.roots.tablets()):
+                raise CorruptionError("the directory has no tablet left", path=path,
+                                      advice=restore_advice(request.roots))
             if dry_run or not steps:
                 return RepairResult(tuple(step.text for step in done),
-                                    tuple(loss for step in done for loss in step.losses), tuple(filter(None, aside)))
+                                    tuple(dict.fromkeys(loss for step in done for loss in step.losses)),
+                                    tuple(filter(None, aside)))
             for step in sorted(steps, key=lambda step: step.opens_store):
                 if step.opens_store:
                     locks.close()

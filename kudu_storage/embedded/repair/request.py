@@ -1,5 +1,5 @@
 """The arguments of a repair, and the command that has them. Read-only."""
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 
 from kudu_storage.common.shell import command
@@ -8,12 +8,12 @@ from kudu_storage.fs.files import kinds
 from kudu_storage.fs.files.key_providers import KeyProvider
 from kudu_storage.fs.files.layout import CONSENSUS_META, TABLET_META, WALS, tablet_id_by_path
 from kudu_storage.fs.files.presence import exists, is_dir, is_file
-from kudu_storage.fs.object_stores.paths import address_prefix, without_secrets
+from kudu_storage.fs.object_stores.paths import address_prefix
 from kudu_storage.fs.roots import ServerRoots
 from kudu_storage.wal.fill.copies import NO_BACKUPS, Backups
 from kudu_storage.wal.missing_log import is_log, no_log
 from kudu_storage.wal.tools.repair_steps import Keep, Step
-from kudu_storage.wal.way_out import KEY_HINT, accepting_command, archives_of, restore_advice
+from kudu_storage.wal.way_out import KEY_HINT, accepting_command
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,7 +39,7 @@ class Request:
                                   "acknowledged", path=str(root),
                                   advice="start it, so that its peers repair it; without peers, restore a backup")
             if self.keep is not None:
-                raise InvalidArgument("keep does not apply to tablets, whose rows must lack no earlier write")
+                raise InvalidArgument("keep does not apply to tablets, which keep the writes on both sides of a gap")
             return False
         if not is_dir(root) or not is_log(root):
             raise no_log(root, f"the directory that holds {WALS}")
@@ -61,29 +61,13 @@ class Request:
             + ["--recreate-missing"] * self.recreates_missing
 
     def require_accepted(self, steps: Sequence[Step], accept_loss: bool) -> None:
-        """Raise LossNotAccepted. A user who names a repository wants to keep the rows that its backups have."""
-        losses, is_in_backups = [loss for step in steps for loss in step.losses], any(s.is_in_backups for s in steps)
-        repositories = self._backup_names(self.sources) if losses and is_in_backups else {}
-        if not losses or (accept_loss and not repositories):
+        """Raise LossNotAccepted."""
+        if accept_loss or not (losses := [loss for step in steps for loss in step.losses]):
             return
         # A source's URL may have credentials, so it is not repeated.
         again = "the same command with --accept-loss" if any(map(address_prefix, self.sources)) else \
-            accepting_command(self.roots, self.options(), [one for one in self.sources if one not in repositories])
-        keeping = self._restoring(repositories) if is_in_backups else \
-            "--from with a backup or an archive that has this data, or a restore"
+            accepting_command(self.roots, self.options(), self.sources)
         raise LossNotAccepted(f"the repair would give up {'; and '.join(losses)}", path=str(self.roots.wal_root),
-                              losses=losses, advice=f"{keeping}; to go on without it, {again}, or accept_loss=True"
-                                                    + f"; {KEY_HINT}" * bool(self.provider))
-
-    def _backup_names(self, sources: Iterable[str]) -> dict[str, str]:
-        """Return the sources that have backups of these tablets, each with the name that a restore takes."""
-        tablet_ids = [files.tablet_id for files in self.roots.tablets()]
-        return {source: name for source in sources if (name := self.backups.name_of(source, tablet_ids))}
-
-    def _restoring(self, repositories: dict[str, str]) -> str:
-        root = self.roots.wal_root
-        for source, name in (repositories or self._backup_names(filter(is_dir, archives_of(self.roots)))).items():
-            place = without_secrets(source) if address_prefix(source) else source
-            words = "archive", "restore", place, name, f"{root}.restored", "--surviving", root, "--take-over"
-            return f"{command(*words)} restores it from a backup into a new directory, which then replaces this one"
-        return restore_advice(self.roots)
+                              losses=losses, advice="--from with a backup or an archive that has this data, or a "
+                              f"restore; to go on without it, {again}, or accept_loss=True"
+                              + f"; {KEY_HINT}" * bool(self.provider))

@@ -38,8 +38,11 @@ from kudu_storage.wal.way_out import (
 )
 
 
-def root_steps(request: Request, sources: contextlib.ExitStack, *, reads_blocks: bool) -> list[Step]:
-    """Return the steps that can run now. Without `reads_blocks`, only the corruption that stops opening is found."""
+def root_steps(request: Request, sources: contextlib.ExitStack, *, is_thorough: bool) -> list[Step]:
+    """Return the steps that can run now.
+
+    Unless it `is_thorough`, it finds only the corruption that stops opening, and estimates the loss of rows.
+    """
     roots = request.roots
     for directory in _missing_directories(roots)[:1]:
         if not request.recreates_missing:
@@ -53,7 +56,7 @@ def root_steps(request: Request, sources: contextlib.ExitStack, *, reads_blocks:
     steps = [_replacing(fault.path, fault.state.value, roots.wal_root,
                         _instance_writer(roots) if fault.kind is kinds.INSTANCE else _data_writer(roots, fault.path))
              for fault in faults[:1]]
-    return steps or [step for files in roots.tablets() for step in tablet_steps(request, files, sources, reads_blocks)]
+    return steps or [step for files in roots.tablets() for step in tablet_steps(request, files, sources, is_thorough)]
 
 
 def _missing_directories(roots: ServerRoots) -> list[Path]:
@@ -156,10 +159,10 @@ def _advice_for(error: KuduStorageError, roots: ServerRoots, table_name: str | N
     if _missing_directories(roots):
         return f"{error.advice}; {_if_lost(request)}" if error.advice else _if_lost(request)
     with contextlib.ExitStack() as sources:
-        steps = root_steps(request, sources, reads_blocks=False)
+        steps = root_steps(request, sources, is_thorough=False)
     if any(step.needs_restore for step in steps) and not any(map(address_prefix, archives_of(roots))):
         return restore_advice(roots)
-    if not steps:
-        return unplanned_advice(roots, LOST_ROWSET) if isinstance(error, CorruptionError) else None
+    if not steps or any(LOST_ROWSET in step.losses for step in steps):
+        return unplanned_advice(roots, LOST_ROWSET) if steps or isinstance(error, CorruptionError) else None
     return planned_advice(roots, [loss for step in steps for loss in step.losses], *request.options(),
                           is_encrypted=any(one.key for one in _instances(roots)))

@@ -8,7 +8,7 @@ from kudu_storage.embedded.backends.opening import open_local
 from kudu_storage.embedded.backends.repeated_keys import delete_earlier_rows
 from kudu_storage.fs.files import kinds
 from kudu_storage.fs.roots import ServerRoots
-from kudu_storage.fs.superblock import Superblock, write_superblock
+from kudu_storage.fs.superblock import Superblock, read_superblock, write_superblock
 from kudu_storage.tablet.bootstrap.recovered_rows import RecoveredRows
 from kudu_storage.tablet.bootstrap.rowsets_on_disk import newest_flushed
 from kudu_storage.tablet.stores.superblock_extras import store_history, stored_history_mark
@@ -28,16 +28,17 @@ def is_unsettled(superblock: Superblock, recovered: RecoveredRows) -> bool:
     return ahead > max(recovered.last_timestamp, recovered.applied_timestamp)
 
 
-def end_history(roots: ServerRoots, superblock: Superblock, disk: Disk) -> None:
+def end_history(roots: ServerRoots, tablet_id: str, disk: Disk) -> None:
     """Write the superblock with a history that begins now, since no earlier snapshot or checkpoint fits the rows."""
-    store_history(superblock.message, now(), ())
-    write_superblock(kinds.SUPERBLOCK.path(roots.metadata_root, superblock.tablet_id), superblock.message, disk=disk)
+    message = read_superblock(path := kinds.SUPERBLOCK.path(roots.metadata_root, tablet_id)).message
+    store_history(message, now(), ())
+    write_superblock(path, message, disk=disk)
 
 
-def settle(roots: ServerRoots, superblock: Superblock, disk: Disk) -> None:
+def settle(roots: ServerRoots, tablet_id: str, disk: Disk) -> None:
     """Delete the earlier rows of each key, and then log an operation, from which on the history counts."""
-    end_history(roots, superblock, disk)
-    with closing(open_local(_Opened, roots, disk, {"maintenance": "manual"}, superblock.tablet_id)) as opened:
+    end_history(roots, tablet_id, disk)
+    with closing(open_local(_Opened, roots, disk, {"maintenance": "manual"}, tablet_id)) as opened:
         backend = opened.backend
         delete_earlier_rows(backend.leader.rows.view, backend.maintenance)
         (leading := backend.leader.lead()).token.wait()

@@ -1,13 +1,17 @@
 """Finds the segment files of a log, and of the other copies that it is filled from. Read-only."""
 import contextlib
 import os
-from collections.abc import Callable, Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import replace
+from datetime import datetime
+from pathlib import Path
 from typing import Final
 
+from kudu_storage.common.protos import pb
 from kudu_storage.common.shortages import is_shortage
 from kudu_storage.errors import CorruptionError, InvalidArgument, KuduStorageError, MissingKey
 from kudu_storage.fs.files.encryption import read_cipher
+from kudu_storage.fs.files.key_providers import KeyProvider
 from kudu_storage.fs.files.layout import is_tablet_id, tablet_id_by_path
 from kudu_storage.wal.archive.history.continuation import Archive
 from kudu_storage.wal.fill.runs import reopened
@@ -32,6 +36,14 @@ class LogFiles:
         """Return a file whose header is readable, and names this log."""
         found = self._parsed(sequence)
         return found if found is not None and self.tablet_id in (None, found.header.tablet_id) else None
+
+    def corrected(self, sequence: int) -> Segment | None:
+        """Return a file whose tablet id has a few wrong bits, as the model of a header with the right one."""
+        found = self._parsed(sequence)
+        if found is None or self.tablet_id is None or not is_same_tablet(found.header.tablet_id, self.tablet_id):
+            return None
+        (model := as_model(found)).header.tablet_id = self.tablet_id
+        return model
 
     def any_segment(self, near: int) -> Segment | None:
         return next(filter(None, map(self.segment, sorted(self.sequences, key=lambda one: abs(one - near)))), None)
@@ -66,18 +78,31 @@ class LogFiles:
 
 
 class Backups:
-    """Reads the backups in a repository, whose format a higher package knows. This base class finds none."""
+    """Reads the backups in a source, whose format a higher package knows. This base class finds none."""
 
     def copies(self, source: str, tablet_id: bytes, stack: contextlib.ExitStack) -> list[LogFiles]:
         """Return a log's copies in a source's backups, the newest first. They can be read until `stack` is closed."""
         return []
 
-    def name_of(self, source: str, tablet_ids: Collection[str]) -> str | None:
-        """Return the name under which a source has a backup of one of these logs, or None."""
+    def directories(self, source: str, tablet_id: str, stack: contextlib.ExitStack) -> Iterator[Path]:
+        """Yield the roots of a source's intact backups of a tablet, the newest first. They last as copies() do."""
+        yield from ()
+
+    def restore(self, source: str, tablet_id: str, surviving: Path, out: Path, key: KeyProvider | None
+                ) -> datetime | None:
+        """Restore a tablet, also with the log in `surviving`. Returns the time that it has reached, or None."""
         return None
 
 
 NO_BACKUPS: Final = Backups()
+
+
+def as_model(file: Segment) -> Segment:
+    """Return a file with a copy of its header, which a segment that takes it gives its own number and writer."""
+    header = pb.LogSegmentHeaderPB()
+    header.CopyFrom(file.header)
+    header.sequence_number = 0
+    return replace(file, header=header)
 
 
 def _open(path: str) -> Segment | None:

@@ -6,7 +6,7 @@ from kudu_storage._native.base import Disk
 from kudu_storage._native.wal import select_entries
 from kudu_storage.common.limits import MIB
 from kudu_storage.common.protos import pb
-from kudu_storage.errors import Contradiction
+from kudu_storage.errors import Contradiction, Truncated
 from kudu_storage.fs.files.encryption import apply_cipher, content_offset, new_file
 from kudu_storage.fs.files.replacement import replacing
 from kudu_storage.fs.files.server_keys import DirectoryKey
@@ -23,6 +23,7 @@ def is_unchanged(draft: Draft) -> bool:
     own = draft.own
     return own is not None and own is draft.model and own.sequence == draft.sequence \
         and all(isinstance(item, Run) and not item.is_borrowed and not item.is_filtered for item in draft.items) \
+        and all(run.start == own.first_offset for run in draft.runs[:1]) \
         and (_fitting_footer(draft) is own if own.closed else draft.closed_as is None)
 
 
@@ -34,9 +35,7 @@ def write_segment(draft: Draft, path: str, key: DirectoryKey | None, disk: Disk)
         if own is not None and is_unchanged(draft):
             end = own.file_size if own.closed else max([own.first_offset, *(run.summary.end for run in draft.runs)])
             with reopened(own) as file:
-                for at in range(0, end, MIB):
-                    disk.write(fd, os.pread(file.fd, min(MIB, end - at), at), at, path)
-            disk.truncate(fd, own.file_size)
+                copy_bytes(file, end, own.file_size, fd, path, disk)
         else:
             header, cipher = new_file(key)
             disk.write(fd, header, 0, path)
@@ -45,6 +44,15 @@ def write_segment(draft: Draft, path: str, key: DirectoryKey | None, disk: Disk)
                 disk.write(fd, apply_cipher(cipher, piece, at), at, path)
                 at += len(piece)
         _read_back(draft, temporary)
+
+
+def copy_bytes(segment: Segment, end: int, size_bytes: int, fd: int, path: str, disk: Disk) -> None:
+    """Copy an open segment up to an offset, and pad the copy with zeros. Raises Truncated."""
+    for at in range(0, end, MIB):
+        if len(data := os.pread(segment.fd, count := min(MIB, end - at), at)) < count:
+            raise Truncated(f"the file became shorter than {end} bytes while it was copied", path=segment.path)
+        disk.write(fd, data, at, path)
+    disk.truncate(fd, size_bytes)
 
 
 def _content(draft: Draft) -> Iterator[bytes]:

@@ -10,13 +10,11 @@ import contextlib
 import functools
 import itertools
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import replace
 
-from kudu_storage.common.protos import pb
 from kudu_storage.errors import InvalidArgument, MissingKey, NotFound
 from kudu_storage.fs.files.layout import segment_name
 from kudu_storage.wal.fill.bridging import Bridging
-from kudu_storage.wal.fill.copies import Backups, LogFiles, source_files
+from kudu_storage.wal.fill.copies import Backups, LogFiles, as_model, source_files
 from kudu_storage.wal.fill.histories import OpHistory, Part, joined, parts_of
 from kudu_storage.wal.fill.report import Filled, KnownEnds, Missing
 from kudu_storage.wal.fill.runs import UNLIMITED, Draft, Hole, Run
@@ -27,27 +25,37 @@ from kudu_storage.wal.reader import Segment
 class FillPlan:
     """The segments to write. `flushed_until` is as for repair().
 
+    With `after_hole`, the log begins with what follows the last hole of its first segment.
+
     Attributes:
         cut_sequence: The segment in which the log ends early, if it does.
         notes: What the user should know, although nothing is known to be missing.
+        readable, readable_runs: The operations and the runs of the log's own history, also those after a gap.
     """
 
     def __init__(self, own: LogFiles, sources: Sequence[LogFiles], ends: KnownEnds,
-                 flushed_until: Callable[[], int | None]) -> None:
+                 flushed_until: Callable[[], int | None], after_hole: bool) -> None:
         self._sources, self._last_sequence = sources, ends.sequence
         self.drafts = stitch_log(own, sources, ends)
+        for draft in self.drafts[:after_hole]:
+            del draft.items[:max((place for place, item in enumerate(draft.items[:-1], 1) if isinstance(item, Hole)),
+                                 default=0)]
         self.cut_sequence: int | None = None
         self.notes: list[str] = []
         self._reason = "they follow operations that are missing"
         bridging = Bridging(self.drafts, functools.cache(lambda: list(self._read_sources(ends))), ends)
         bridging.run()
-        self.missing = bridging.missing
+        self.missing, items = bridging.missing, [item for draft in self.drafts for item in draft.items]
         if bridging.stop is not None:
             self._cut_after(bridging.stop)
         self._find_headers()
         self._settle_commits(flushed_until)
         self._drop_empty_ends()
         self._account(bridging.known, ends)
+        is_forked = any(isinstance(item, Hole) and item.is_break for item in items)
+        self.readable = self.history() if is_forked else bridging.known
+        self.readable_runs = [item for item in itertools.takewhile(
+            lambda item: isinstance(item, Run) or not item.is_break, items) if isinstance(item, Run)]
 
     def filled(self) -> Iterator[Filled]:
         for draft in self.drafts:
@@ -113,7 +121,7 @@ class FillPlan:
         if place is None or first > history.last:
             return
         flushed = flushed_until()
-        if flushed is not None and flushed < min(one.min_timestamp() for one in history.between(first, UNLIMITED)):
+        if flushed is not None and flushed < min(min(one.timestamps()) for one in history.between(first, UNLIMITED)):
             for run in runs:
                 run.last_commit = min(run.last_commit, first - 1)
             self.notes.append(f"operations {first} to {history.last} have no COMMITs now; none of them is flushed, and "
@@ -161,7 +169,8 @@ class FillPlan:
 
 
 def plan_from_sources(own: LogFiles, sources: Mapping[str, bool], backups: Backups, ends: KnownEnds,
-                      flushed_until: Callable[[], int | None], stack: contextlib.ExitStack) -> FillPlan:
+                      flushed_until: Callable[[], int | None], stack: contextlib.ExitStack, *, after_hole: bool
+                      ) -> FillPlan:
     """Plan with the sources' segments, and also with their backups if something is missing then.
 
     `sources` says of each whether it must have this log. Those raise as source_files().
@@ -177,9 +186,9 @@ def plan_from_sources(own: LogFiles, sources: Mapping[str, bool], backups: Backu
         except (NotFound, InvalidArgument, MissingKey) as error:
             if is_required and not (isinstance(error, NotFound) and backed_up(source)):
                 raise
-    plan = FillPlan(own, copies, ends, flushed_until)
+    plan = FillPlan(own, copies, ends, flushed_until, after_hole)
     if plan.missing and (more := [files for source in sources for files in backed_up(source)]):
-        return FillPlan(own, [*copies, *more], ends, flushed_until)
+        return FillPlan(own, [*copies, *more], ends, flushed_until, after_hole)
     return plan
 
 
@@ -189,8 +198,5 @@ def _model_of_source(draft: Draft) -> Segment | None:
         run = one.run
         if run.start == run.file.first_offset and not run.is_found \
                 and all(index >= one.first for index in run.summary.alterations):
-            header = pb.LogSegmentHeaderPB()
-            header.CopyFrom(run.file.header)
-            header.sequence_number = 0      # so that it gets this segment's number and writer
-            return replace(run.file, header=header)
+            return as_model(run.file)
     return None

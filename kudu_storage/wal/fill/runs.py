@@ -4,7 +4,7 @@ The segments here are closed, and opened again for each use, because an archive 
 """
 import contextlib
 import os
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final
 
@@ -80,8 +80,8 @@ class Operations:
         start = (self.first - self.span.first) * _DIGEST_BYTES
         return self.span.digests[start:start + len(self) * _DIGEST_BYTES]
 
-    def min_timestamp(self) -> int:
-        return min(memoryview(self.digests()).cast("Q")[::2])
+    def timestamps(self) -> Sequence[int]:
+        return memoryview(self.digests()).cast("Q")[::2]
 
     def alters_schema(self) -> bool:
         return any(self.first <= index <= self.last for index in self.run.summary.alterations)

@@ -115,7 +115,8 @@ def _draft(own: LogFiles, sources: Sequence[LogFiles], sequence: int, versions: 
     mine = own.segment(sequence)
     model = max(filter(None, (mine, *versions)), default=None, key=lambda file: (
         file.sequence == sequence, _writer_id(file) is not None, not file.notes,
-        usual[_settings(file)] + sum(_settings(other) == _settings(file) for other in versions), file is not mine))
+        usual[_settings(file)] + sum(_settings(other) == _settings(file) for other in versions), file is not mine)) \
+        or own.corrected(sequence)
     if model is None:
         draft = Draft(sequence, [Hole()], _without_header(own, sources, sequence))
     else:

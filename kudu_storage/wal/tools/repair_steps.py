@@ -4,7 +4,8 @@
   change need room.
 - Segments change newest first, and the manifest last. So the oldest hole closes last, and after a kill the log is still
   refused, or has its final segments.
-- A log has no gap, so it keeps either the entries before its first hole or those after its last one.
+- A log has no gap, so it keeps either the entries before its first hole or those after its last one. Readers would
+  take a placeholder for an entry.
 """
 import contextlib
 import dataclasses
@@ -16,9 +17,11 @@ from typing import Final, Literal, NamedTuple
 from kudu_storage._native.base import Disk
 from kudu_storage.common.disk_errors import is_loss
 from kudu_storage.common.hybrid_time import now
+from kudu_storage.common.opid import OpId
 from kudu_storage.errors import (
     CorruptionError,
     DiskError,
+    InvalidArgument,
     KuduStorageError,
     NewerVersion,
 )
@@ -37,17 +40,18 @@ from kudu_storage.wal.consumer_positions import ConsumerPositions, consumer_file
 from kudu_storage.wal.fill.copies import NO_BACKUPS, Backups, own_files
 from kudu_storage.wal.fill.output import is_unchanged, write_segment
 from kudu_storage.wal.fill.plan import FillPlan, plan_from_sources
+from kudu_storage.wal.fill.report import KnownEnds
 from kudu_storage.wal.fill.runs import Draft
 from kudu_storage.wal.lineage import Truncation, announce_truncation
 from kudu_storage.wal.log_files import heal, record_format, small_faults, verdict_of
 from kudu_storage.wal.log_inspection import surveyed
 from kudu_storage.wal.log_recovery import recover
-from kudu_storage.wal.manifest import remove_manifest
+from kudu_storage.wal.manifest import UNFINISHED_SEQUENCE, LogManifest, read_log_manifest, remove_manifest
 from kudu_storage.wal.report import operations_text
+from kudu_storage.wal.segment_check import SegmentCheck
 from kudu_storage.wal.segment_writers import writer_id_of
 from kudu_storage.wal.tools.lost_key import has_lost_key
-from kudu_storage.wal.tools.offline_log import OfflineLog
-from kudu_storage.wal.tools.repair import break_before, recorded_ends, require_finished
+from kudu_storage.wal.tools.offline_log import OfflineLog, is_other_history
 from kudu_storage.wal.way_out import archives_of, lost_key_advice, planned_advice
 
 Keep = Literal["oldest", "newest"]
@@ -59,7 +63,6 @@ class Step(NamedTuple):
 
     Attributes:
         losses: What it gives up, as objects of that verb.
-        is_in_backups: Whether a restore would keep that, although no source's log can supply it.
         needs_restore: Whether it gives up so much that only a restore is worth advising.
         opens_store: Whether it takes the store's locks itself.
     """
@@ -67,7 +70,6 @@ class Step(NamedTuple):
     text: str
     run: Callable[[Disk], str | None]
     losses: Sequence[str] = ()
-    is_in_backups: bool = False
     needs_restore: bool = False
     opens_store: bool = False
 
@@ -84,28 +86,29 @@ class Remainder(NamedTuple):
 
 
 class LogRepair:
-    """A log that was read to its end. `stack` keeps the sources open. Raises as wal/tools/repair.repair().
+    """A log that was read to its end. `stack` keeps the sources open. Raises as `kudu_storage.repair()`.
 
-    The archive that the log records is a source too, if it is a directory. Unless the log `is_alone` in its store, a
-    source may have only the others.
+    With `reads_archive`, the archive that the log records is a source too, if it is a directory. Unless the log
+    `is_alone` in its store, a source may have only the others.
 
     Attributes:
+        sources: Each source, with whether it must have this log.
         is_broken: Whether segments have problems.
         first_index, last_index, last_term: What the log is known to have had. The first may be unknown.
         synced_index: The last operation that was synced before a crash, or 0 if the log was closed.
     """
 
     def __init__(self, directory: str, sources: Sequence[str], stack: contextlib.ExitStack, *, is_alone: bool = True,
-                 backups: Backups = NO_BACKUPS, flushed_until: Callable[[], int | None] = lambda: None) -> None:
+                 backups: Backups = NO_BACKUPS, flushed_until: Callable[[], int | None] = lambda: None,
+                 reads_archive: bool = True) -> None:
         self._directory, self._stack, self._backups, self._flushed_until = directory, stack, backups, flushed_until
-        recorded = filter(os.path.isdir, archives_of(single_root(directory)))
-        self._sources = {**dict.fromkeys(recorded, False), **{      # with whether each must have this log
+        recorded = filter(os.path.isdir, archives_of(single_root(directory)) if reads_archive else ())
+        self.sources = {**dict.fromkeys(recorded, False), **{
             source: is_alone or not (os.path.isdir(source) or address_prefix(source)) for source in sources}}
-        self.has_sources = bool(self._sources)
         self._faults = small_faults(verdict_of(directory))
         with OfflineLog(directory, to_come=True) as log:
             require_finished(log)
-            self._ends, self._files = recorded_ends(log), list(log.check())
+            self._ends, self._files = _recorded_ends(log), list(log.check())
             self.synced_index = log.manifest.synced.op_index if log.manifest and not log.manifest.closed else 0
             self._members, self.is_broken = log.members, bool(log.problems) or not _opens(directory)
         for file in self._files:
@@ -117,6 +120,11 @@ class LogRepair:
         own = [file for file in self._files if file.left_out is None]
         self.first_index = self._ends.first_index or next((file.tally.min_replicate_index for file in own), None)
 
+    def oldest_plan(self) -> FillPlan:
+        plan = self._remainder(0, self._ends.first_index).plan
+        assert plan is not None
+        return plan
+
     def remainders(self, *, first_index: int | None = None) -> list[Remainder]:
         """Return the oldest entries that have no gap, and then the newest if they are others.
 
@@ -124,17 +132,23 @@ class LogRepair:
         """
         oldest, start, previous, last = self._remainder(0, first_index or self._ends.first_index), None, None, None
         for file in self._members:
-            if previous is None or previous.problems() or break_before(file, previous, last):
+            if previous is None or previous.problems() or not _continues(file, previous, last):
                 start = file.sequence
             previous, last = file, file.tally.last_replicate or last
         has_more = start is not None and oldest.plan is not None and oldest.plan.cut_sequence is not None
         return [oldest, self._remainder(start or 0, None)] if has_more else [oldest]
 
-    def _remainder(self, first_sequence: int, first_index: int | None) -> Remainder:
+    def after_last_hole(self) -> Remainder:
+        """Return the entries from the last bad batch on. A tablet's would lack the schema changes before them."""
+        sequences = [file.sequence for file in self._members if file.problems() and file.sequence]
+        return self._remainder(sequences[-1], None, after_hole=True) if sequences else Remainder()
+
+    def _remainder(self, first_sequence: int, first_index: int | None, *, after_hole: bool = False) -> Remainder:
         own = own_files(self._directory, {file.file.path for file in self._files
                                           if file.left_out is not None or (file.sequence or 0) < first_sequence})
         ends = dataclasses.replace(self._ends, first_index=first_index)
-        plan = plan_from_sources(own, self._sources, self._backups, ends, self._flushed_until, self._stack)
+        plan = plan_from_sources(own, self.sources, self._backups, ends, self._flushed_until, self._stack,
+                                 after_hole=after_hole)
         history = plan.history()
         return Remainder(plan, range(history.first, history.last + 1) if history else range(0))
 
@@ -217,6 +231,35 @@ class LogRepair:
                 disk)
 
 
+def require_finished(log: OfflineLog) -> None:
+    if log.manifest is not None and log.manifest.synced.sequence == UNFINISHED_SEQUENCE:
+        raise InvalidArgument("this is the output of an unfinished repair", path=log.path,
+                              advice="repair the original log again")
+
+
+def manifest_of(log: OfflineLog) -> LogManifest | None:
+    """An incomplete output of `wal repair` has its input's, so that it can be repaired again until it is written."""
+    return log.manifest or read_log_manifest(log.path, kinds.FORMER_MANIFEST.name)
+
+
+def _recorded_ends(log: OfflineLog) -> KnownEnds:
+    if (manifest := manifest_of(log)) is None:
+        return KnownEnds()
+    end = manifest.acknowledged
+    has_start = any(file.sequence == manifest.first_sequence for file in log.members)
+    first_index = manifest.first_index or (None if has_start else 1)
+    if not end.sequence or not end.op_index:
+        return KnownEnds(first_index)
+    return KnownEnds(first_index, OpId(end.term, end.op_index), end.writer_id or None, end.sequence)
+
+
+def _continues(file: SegmentCheck, previous: SegmentCheck, last: OpId | None) -> bool:
+    """Return whether a segment continues the `previous` one and the `last` operation."""
+    first = file.tally.first_replicate
+    return file.sequence == (previous.sequence or 0) + 1 and not is_other_history(previous, file) \
+        and (last is None or first is None or first.index <= last.index + 1)
+
+
 def _opens(directory: str) -> bool:
     try:
         with surveyed(directory, None):
@@ -258,6 +301,8 @@ def plain_log_steps(directory: str, sources: Sequence[str], keep: Keep | None, s
         return repair.small_steps()
     remainders = repair.remainders()
     oldest, newest = remainders[0], remainders[-1]
+    if repair.losses(oldest) and (longer := repair.after_last_hole()).indexes:
+        newest = max(newest, longer, key=lambda one: (one.indexes.stop, len(one.indexes)))
     if keep is None:
         keep = "oldest" if _is_better(oldest.indexes, newest.indexes, repair, directory) else "newest"
     return [repair.step(oldest if keep == "oldest" else newest)]

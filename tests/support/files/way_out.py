@@ -224,7 +224,7 @@ class Store:
                 (store if self.is_log else store.log).flush_archive()
         if (scrub := self.run("scrub", path)).returncode:
             if (done := self.run(*command_in(scrub.stderr))).returncode:
-                assert re.search("none of its rows|give up the earlier snapshots", done.stderr), (scrub, done)
+                assert re.search("give up the earlier snapshots", done.stderr), (scrub, done)
                 self.repair(command_in(done.stderr), "")
             assert self.run("scrub", path).returncode == 0, scrub
         assert self.content(path) == {**found, key: b"later"}

@@ -1,7 +1,5 @@
-"""A repair fills a log from the backups in a repository, or names the restore that keeps the rows."""
+"""A repair fills a log from the backups in a repository, and takes a tablet's blocks from them."""
 import os
-import re
-import shlex
 from pathlib import Path
 
 import pytest
@@ -10,7 +8,7 @@ from support.wal.stored_faults import overwrite
 
 from kudu_storage import Log, Tablet, archive, repair, schema_of
 from kudu_storage.archive.stored.packs import Packs
-from kudu_storage.errors import LossNotAccepted, NotFound
+from kudu_storage.errors import NotFound
 
 PAYLOADS = [os.urandom(2000) for _ in range(4)]
 SCHEMA = schema_of({"id": "int64 key", "item": "binary"})
@@ -85,7 +83,7 @@ def test_a_tablets_log_is_filled_from_a_backup():
 
 
 @pytest.mark.parametrize("sources", [[], ["safe"]], ids=["own", "named"])
-def test_a_refusal_to_give_up_rows_names_the_restore_that_keeps_them(sources):
+def test_a_tablets_blocks_come_from_a_backup(sources):
     for key, payload in enumerate(PAYLOADS):
         with Tablet.open("the shop", create=SCHEMA, archive="safe", maintenance="manual") as shop:
             shop.insert((key, payload))
@@ -96,9 +94,6 @@ def test_a_refusal_to_give_up_rows_names_the_restore_that_keeps_them(sources):
     min(Path("safe").glob("*/wal-*")).unlink()
     for container in Path("the shop/data").rglob("*.data"):
         container.write_bytes(b"\xff" * container.stat().st_size)
-    with pytest.raises(LossNotAccepted) as refused:
-        repair("the shop", sources=sources)
-    words = shlex.split(re.findall("`kudu-storage ([^`]+)`", str(refused.value))[0])
-    assert words[:2] == ["archive", "restore"] and run_ours(*words).returncode == 0
-    with Tablet.open("the shop.restored") as shop:
+    assert repair("the shop", sources=sources).losses == ()
+    with Tablet.open("the shop") as shop:
         assert len(shop.to_dicts()) == len(PAYLOADS)

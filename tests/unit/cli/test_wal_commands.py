@@ -199,7 +199,8 @@ def test_repair_truncates_at_corruption_drops_the_rest_and_keeps_its_input(log: 
     report = repair(log, tmp_path / "out")
     assert [(p.name, p.action) for p in report.pieces] == [(FIRST, "cut"), (SECOND, "left out")]
     kept = contents(tmp_path / "out")
-    assert list(kept) == [FIRST] and before[FIRST].startswith(kept[FIRST]) and len(kept[FIRST]) < 20_000
+    assert list(kept) == [FIRST] and len(kept[FIRST]) < 20_000
+    assert before[FIRST].startswith(kept[FIRST][:-27])      # It gets a footer.
     assert contents(log) == before
     after = verify(tmp_path / "out")
     assert after.ok and after.segments[0].entries == report.pieces[0].entries > 0
@@ -211,7 +212,7 @@ def test_repair_continues_after_a_segment_with_only_a_corrupt_footer(log: Path, 
         change(log / FIRST, lambda data, at=offset: data.__setitem__(at, data[at] ^ 0x40))     # type: ignore[misc]
         out = tmp_path / f"out{number}"
         report = repair(log, out)
-        assert [(p.action, p.entries) for p in report.pieces] == [("cut", 88), ("copied", 10)]
+        assert [(p.action, p.entries) for p in report.pieces] == [("repaired", 88), ("copied", 10)]
         assert [s.entries for s in verify(out).segments] == [88, 10] and verify(out).ok
 
 
@@ -219,7 +220,7 @@ def test_repair_stops_before_a_gap(log: Path, tmp_path: Path) -> None:
     (log / FIRST).write_bytes(shortened("lz4-closed", 8000, closed=True))
     report = repair(log, tmp_path / "out")
     assert [p.action for p in report.pieces] == ["copied", "left out"]
-    assert "missing before it" in report.pieces[1].reason
+    assert report.missing[0].last_index == 44
 
 
 def test_repair_cuts_a_torn_tail(log: Path, tmp_path: Path) -> None:

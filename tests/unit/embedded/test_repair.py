@@ -7,7 +7,7 @@ import pytest
 from support.commands import run_ours
 from support.effort import some
 from support.files.way_out import SCHEMA, Store, command_in, value_of
-from support.wal.stored_faults import overwrite
+from support.wal.stored_faults import batches_of, overwrite
 
 from kudu_storage import Log, Tablet, archive, repair
 from kudu_storage.embedded.repair.api import run_repair
@@ -76,6 +76,22 @@ def test_a_log_keeps_the_side_of_its_gap_with_more_unread_entries(tmp_path, sequ
     assert indexes_of(tmp_path) == list(kept)
 
 
+@pytest.mark.parametrize("segment_size", ["16KiB", "1MiB"])
+@pytest.mark.parametrize(("index", "keep", "kept"), [(10, None, range(11, 101)), (90, None, range(1, 90)),
+                                                     (90, "newest", range(91, 101))])
+def test_a_log_keeps_all_entries_on_one_side_of_a_bad_batch(tmp_path, segment_size, index, keep, kept):
+    with Log.open(tmp_path, create=True, segment_size=segment_size, durability="os") as log:
+        for key in range(1, 101):
+            log.append(value_of(key)).wait()
+        log.sync()
+    path, batch = [(path, batch) for path in sorted(tmp_path.glob("wal-*")) for batch in batches_of(path)][index - 1]
+    overwrite(path, batch.start + 100, b"corrupt")
+    (loss,) = repair(tmp_path, accept_loss=True, keep=keep).losses
+    assert loss == f"operations {f'1 to {index}' if index < kept.start else f'{index} to 100'} of the log"
+    with Log.open(tmp_path) as log:
+        assert [(entry.index, bytes(entry.payload)) for entry in log.read()] == [(key, value_of(key)) for key in kept]
+
+
 def test_synced_entries_are_not_given_up_for_those_that_a_power_loss_has_kept(tmp_path):
     with Log.open(tmp_path / "log", create=True, durability="os", segment_size="16KiB") as log:
         log.append(b"synced").wait()
@@ -121,18 +137,54 @@ def test_a_repository_follows_a_store_that_has_given_up_its_newest_entries(tmp_p
     assert store.content(tmp_path / "restored", archive=None) == store.content()
 
 
-def test_rows_that_a_named_repository_may_have_are_not_given_up(tmp_path):
+def test_rows_that_the_stores_repository_has_are_not_given_up(tmp_path):
     store = Store(tmp_path, "tablet", "archived")
     archive.backup(store.path, store.archive, name="service")
     min(store.archive.glob("*/wal-*")).unlink()
     overwrite(store.files(kinds.BLOCKS)[0], 0, b"\xff" * 8192)
-    with pytest.raises(LossNotAccepted, match="archive restore") as refused:
-        repair(store.path, sources=[store.archive], accept_loss=True)
-    with pytest.raises(CorruptionError, match="restore it from the repository") as stopped:
+    with pytest.raises(CorruptionError) as stopped:
         store.content()
-    assert command_in(str(stopped.value)) == command_in(str(refused.value))
-    assert store.run(*command_in(str(stopped.value))).returncode == 0
-    assert store.content().items() < store.acknowledged.items()
+    assert store.run(*command_in(str(stopped.value))[:-1]).returncode == 0
+    assert store.content() == store.acknowledged
+
+
+@pytest.mark.parametrize("has_backup", [False, True])
+def test_a_tablet_with_an_empty_superblock_opens_with_what_its_log_and_a_backup_have(tmp_path, has_backup):
+    store = Store(tmp_path, "tablet", "archived" if has_backup else "plain")
+    if has_backup:
+        archive.backup(store.path, store.archive, name="service")
+        min(store.archive.glob("*/wal-*")).unlink()
+    store.files(kinds.SUPERBLOCK)[0].write_bytes(b"")
+    assert bool(repair(store.path, accept_loss=True, table_name="people").losses) != has_backup
+    found = store.content(create=None)
+    assert found.items() <= store.acknowledged.items() and 159 in found and (found == store.acknowledged) == has_backup
+
+
+def test_a_repair_fails_if_no_tablet_is_left(tmp_path):
+    store = Store(tmp_path, "tablet")
+    store.files(kinds.SUPERBLOCK)[0].write_bytes(b"")
+    shutil.rmtree(store.log_directory)
+    done = store.run("repair", store.path, "--accept-loss")
+    assert done.returncode == 1 and "no tablet left" in done.stderr
+
+
+def test_the_blocks_of_another_history_are_not_taken(tmp_path):
+    with Tablet.open(tmp_path / "one", create=SCHEMA, maintenance="manual", segment_size="16KiB") as table:
+        table.upsert_many([(key, value_of(key)) for key in range(100)])
+    shutil.copytree(tmp_path / "one", tmp_path / "other")
+    for name in "one", "other":
+        with Tablet.open(tmp_path / name, maintenance="manual", segment_size="16KiB") as table:
+            table.upsert((0, name.encode()))
+            table.flush()
+            for key in range(100, 200):
+                table.upsert((key, value_of(key)))
+            table.flush()
+            table.log.gc()
+    for path in tmp_path.glob("one/data/*.*data"):
+        path.unlink()
+    assert repair(tmp_path / "one", sources=[tmp_path / "other"], accept_loss=True).losses
+    with Tablet.open(tmp_path / "one") as table:
+        assert table.get(0) is None
 
 
 def test_an_outdated_superblock_costs_no_row_if_the_archive_has_all_operations(tmp_path):
@@ -287,7 +339,7 @@ def test_a_tablet_whose_log_directory_is_lost_goes_on_with_its_flushed_rows(tmp_
     assert store.go_on() == "lost" and len(store.content()) > 60
 
 
-def test_a_tablet_without_metadata_can_be_given_up_for_the_sake_of_the_others(tmp_path):
+def test_a_tablet_without_metadata_goes_on_under_another_name_beside_the_others(tmp_path):
     store = Store(tmp_path, "tablet")
     (superblock,) = store.files(kinds.SUPERBLOCK)
     with store.open(table_name="other") as other:
@@ -295,7 +347,8 @@ def test_a_tablet_without_metadata_can_be_given_up_for_the_sake_of_the_others(tm
     superblock.write_bytes(b"garbage")
     with pytest.raises(CorruptionError, match="restore"):
         store.open(table_name="other")
-    assert repair(store.path, accept_loss=True).losses == (f"all rows of tablet {superblock.name}",)
+    assert "that the log does not determine" in repair(store.path, accept_loss=True).losses[0]
+    assert store.content(table_name="table").items() < store.acknowledged.items()
     assert store.content(table_name="other") == {1: b"kept"}
 
 

@@ -280,7 +280,7 @@ def test_an_incomplete_repair_can_be_completed_until_it_is_opened(tmp_path: Path
 
 def test_an_interrupted_repair_leaves_no_log_and_can_be_repeated(tmp_path: Path, monkeypatch) -> None:
     filled(tmp_path / "log").close()
-    monkeypatch.setattr("kudu_storage.wal.tools.repair._correct_tablet_id", lambda *_: sys.exit())
+    monkeypatch.setattr("kudu_storage.wal.tools.repair._restrict_files", lambda *_: sys.exit())
     with pytest.raises(SystemExit):
         repair(tmp_path / "log", tmp_path / "out")
     with pytest.raises(CorruptionError, match="unfinished repair"):
@@ -294,7 +294,7 @@ def test_an_interrupted_repair_leaves_no_log_and_can_be_repeated(tmp_path: Path,
         foreign.touch()
         require_refusal("not empty")
         foreign.unlink()
-    monkeypatch.setattr("kudu_storage.wal.tools.repair._correct_tablet_id", lambda *_: require_refusal("in use"))
+    monkeypatch.setattr("kudu_storage.wal.tools.repair._restrict_files", lambda *_: require_refusal("in use"))
     assert repair(tmp_path / "log", tmp_path / "out").complete
     require_refusal("not empty")
     assert indexes(tmp_path / "out") == list(range(1, 11))
