@@ -163,7 +163,7 @@ class FillPlan:
         if self.cut_sequence is not None and not self.missing:
             self.missing.append(Missing(last + 1, None, self._reason))
         self.missing.sort(key=lambda missing: missing.first_index or 0)
-        if ends.last is None and self.cut_sequence is None:
+        if self._sources and ends.last is None and self.cut_sequence is None:
             self.notes.append(f"the copy ends with operation {last}; nothing records where the log ended, so any later "
                               "operations of the sources were not taken")
 

@@ -160,6 +160,23 @@ def test_a_tablet_with_an_empty_superblock_opens_with_what_its_log_and_a_backup_
     assert found.items() <= store.acknowledged.items() and 159 in found and (found == store.acknowledged) == has_backup
 
 
+def test_a_readable_row_keeps_a_flushed_write_that_the_log_has_lost(tmp_path):
+    with Tablet.open(tmp_path, create=SCHEMA, maintenance="manual", segment_size="16KiB") as table:
+        for key in range(1000):
+            table.insert((key, value_of(key)))
+        table.flush()
+        table.log.gc()
+    with Tablet.open(tmp_path, maintenance="manual") as table:
+        table.update((999, b"later"))
+        table.flush()
+    max(tmp_path.glob("wals/*/wal-*")).unlink()
+    repair(tmp_path, accept_loss=True)
+    overwrite(max(tmp_path.glob("data/*.data"), key=lambda path: path.stat().st_blocks), 20_000, b"corrupt")
+    assert "with keys from" in repair(tmp_path, accept_loss=True).losses[0]
+    with Tablet.open(tmp_path) as table:
+        assert table.get(999) == (999, b"later")
+
+
 def test_a_repair_fails_if_no_tablet_is_left(tmp_path):
     store = Store(tmp_path, "tablet")
     store.files(kinds.SUPERBLOCK)[0].write_bytes(b"")

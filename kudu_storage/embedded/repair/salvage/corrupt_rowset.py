@@ -36,6 +36,7 @@ class CorruptRowSet:
 
     Attributes:
         row_count: None if no file tells it.
+        needs_log: Whether it lacks such changes, so that even its known cells may be outdated.
     """
 
     def __init__(self, message: pb.RowSetDataPB, schema: Schema, blocks: BlockManager, logged_since: int,
@@ -50,7 +51,7 @@ class CorruptRowSet:
                                if one is not None and one.is_complete), None)
         self._changes: defaultdict[int, list[Cells]] = defaultdict(list)
         self._is_live: dict[int, bool | None] = {}
-        earliest = 0
+        earliest, self.needs_log = 0, False
         for delta in message.redo_deltas if self.row_count else ():
             earliest = self._read_redos(delta.block.id, earliest, logged_since)
 
@@ -81,7 +82,9 @@ class CorruptRowSet:
             with unless_lost():
                 self._add_run(DeltaRun.decode(ColumnCursor(pages.reader).read_block(), undo=False, rows=row_count))
                 lost = []
-        if (stats.min_timestamp if stats else earliest) < logged_since:
+        if (stats.min_timestamp if stats else earliest) >= logged_since:
+            self.needs_log |= bool(lost)
+        else:
             cells = {column.id: _LOST for column in self._schema
                      if not column.is_key and (file is None or file.may_set(column.id))}
             # The superblock counts the rows that are live after all REDO files.

@@ -8,7 +8,7 @@
 """
 import contextlib
 import itertools
-from collections import deque
+from collections import defaultdict, deque
 from collections.abc import Collection, Iterable, Iterator
 from dataclasses import dataclass
 from functools import cached_property
@@ -119,7 +119,8 @@ class Salvage:
         self._timestamp = max(self._writes.timestamp, newest_flushed(self._intact), 1)
         self._lost: list[_Lost] = []
         self._unread = [] if self._has_rowsets else [_Lost(b"", _END, float("inf"))]        # Their keys are unknown.
-        self._waiting: dict[bytes, Row] = {}        # the rows of corrupt rowsets that the log has writes to
+        # The rows of corrupt rowsets that the log has writes to, by key and by whether their files show them as live.
+        self._waiting: defaultdict[bytes, dict[bool | None, Row]] = defaultdict(dict)
         for rowset in self._corrupt:
             yield self._remains(rowset, blocks)
         self._unread = _merged(self._unread)
@@ -145,9 +146,12 @@ class Salvage:
                 if unread_count:
                     self._unread.append(_Lost(previous, key, unread_count))
                 previous, unread_count = key, 0
-                if key in self._writes.by_key:      # All of a key's rows but one are deleted.
-                    self._waiting[key] = max(self._waiting.get(key, DEAD), row,
-                                             key=lambda one: (False, None, True).index(one.is_live))
+                if (writes := self._writes.by_key.get(key)) is not None:
+                    # A log that has once lost its end may be behind a readable row.
+                    needs_log = rowset.needs_log or not (row.is_live is False or self._is_complete(row))
+                    rows = self._waiting[key]       # Of two that may be live, neither is known to be the one.
+                    rows[row.is_live] = self._applied(_flushed(writes) if needs_log else (),
+                                                      UNKNOWN if row.is_live is None and None in rows else row)
                 elif row.is_live is False:
                     continue
                 elif (complete := self._complete(key, row, follows_loss)) is not None:
@@ -164,7 +168,7 @@ class Salvage:
             live = [(rowset, position, block) for rowset, finder in finders
                     if (position := finder.find_row(key)) is not None
                     for block in rowset.scan(self._layout, Snapshot.everything(), first=position, end=position + 1)]
-            flushed = list(itertools.takewhile(lambda write: write.is_flushed, writes))
+            flushed = _flushed(writes)
             if live and len(flushed) == len(writes):
                 continue
             if live:
@@ -183,8 +187,8 @@ class Salvage:
     def _flushed_row(self, key: bytes, flushed: list[Write]) -> Row:
         """Return what the corrupt rowsets have of a key, as far as their pages and the flushed writes tell."""
         unread = next((one for one in self._unread if one.first <= key <= one.last), None)
-        if unread is None or self._waiting.get(key, DEAD).is_live is not False:
-            return self._applied(flushed, self._waiting[key]) if key in self._waiting else DEAD
+        if True in (rows := self._waiting.get(key, {})) or unread is None:      # All but one of them are deleted.
+            return rows.get(True) or rows.get(None) or rows.get(False, DEAD)
         row = self._applied(flushed, UNKNOWN)
         unread.count -= bool(row.is_live)       # It is one of them, and is now accounted for by its key.
         return row
@@ -194,13 +198,21 @@ class Salvage:
             row = write.applied_to(row, self._immutable)
         return row
 
+    def _is_complete(self, row: Row) -> bool:
+        return bool(row.is_live) and len(row.cells) == len(self._layout.schema)
+
     def _complete(self, key: bytes, row: Row, follows_loss: bool) -> Values | None:
         """Return the values of a row, or else record its loss."""
-        if row.is_live and len(row.cells) == len(self._layout.schema):
+        if self._is_complete(row):
             return tuple(row.cells[column.id] for column in self._layout.schema)
         before = self._lost.pop() if follows_loss else _Lost(key, key, 0)
         self._lost.append(_Lost(before.first, key, before.count + 1))
         return None
+
+
+def _flushed(writes: list[Write]) -> list[Write]:
+    """Return the writes before the first that the rowsets lack."""
+    return list(itertools.takewhile(lambda write: write.is_flushed, writes))
 
 
 def _merged(ranges: Iterable[_Lost]) -> list[_Lost]:
