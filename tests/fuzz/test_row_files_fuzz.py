@@ -19,7 +19,7 @@ from kudu_storage._native.rows import csv_text as csv_of
 from kudu_storage._native.rows import jsonl as jsonl_of
 from kudu_storage.errors import RowFileError
 from kudu_storage.row_files import ReadOptions, open_rows
-from kudu_storage.table.row_files.cells import parsed
+from kudu_storage.table.row_files.cells import Fields, parsed, value_cells
 from kudu_storage.table.row_files.names import LEFT_OUT
 from kudu_storage.table.row_files.notation import Misfit, usual_text
 from kudu_storage.table.row_files.splitters import CsvSplitter, Dialect, JsonSplitter
@@ -28,11 +28,11 @@ Outcome = tuple[list[tuple[Any, ...]], tuple[str, int | None] | None]
 
 
 def split(form: str, names: Any, data: bytes, rng: random.Random | None = None, *,
-          dialect: Dialect | None = None) -> Outcome:
+          dialect: Dialect | None = None, short_rows: bool = False) -> Outcome:
     """The fields of all rows, and the error that ends them with its line. With an rng the text comes in pieces."""
     if form == "csv":
-        splitter: Any = CsvSplitter("utf-8", dialect or Dialect(",", None), range(len(names)), {}, short_rows=False,
-                                    is_blank_a_row=True)
+        splitter: Any = CsvSplitter("utf-8", dialect or Dialect(",", None), range(len(names)), {},
+                                    short_rows=short_rows, is_blank_a_row=True)
     else:
         splitter = JsonSplitter("utf-8", lambda key, _: names.index(key) if key in names else LEFT_OUT)
     text, pieces = data.decode(errors="surrogateescape"), []
@@ -119,8 +119,34 @@ def test_pyarrow_reads_regular_text_as_the_grammar_does(escape: str | None) -> N
     by_rows.regular = None
     fields = ["", "a", " ", '""', '"a,\n"', '"a""b"', '5"', '"a" ', ' "a"', "\\", '"\\""', "\ufeff", "\0", '"a"b']
     for _ in range(tries(600)):
-        text = "".join(",".join(rng.choices(fields, k=2)) + rng.choice(["\n", "\r", "\r\n"]) for _ in range(2)).encode()
-        assert split("csv", "ab", text, dialect=Dialect(",", escape)) == split("csv", "ab", text, dialect=by_rows), text
+        text = "".join(",".join(rng.choices(fields, k=rng.choice([1, 2, 2, 2, 2]))) + rng.choice(["", "", ",", ",,"])
+                       + rng.choice(["\n", "\r", "\r\n"]) for _ in range(rng.randint(1, 3))).encode()
+        short_rows = rng.random() < 0.5
+        assert split("csv", "ab", text, dialect=Dialect(",", escape), short_rows=short_rows) \
+            == split("csv", "ab", text, dialect=by_rows, short_rows=short_rows), text
+
+
+def test_json_is_split_by_columns_as_it_is_by_rows() -> None:
+    def rows_of_pieces(pieces: list[str]) -> list[Any]:
+        positions = {"a": 0, "A": 0, "é": 1, ":5,": 2}
+        splitter = JsonSplitter("utf-8", lambda key, _: positions.get(key, LEFT_OUT))
+        return [(batch.line_of(row), re.split("[:'\"]", batch.errors[row].detail)[0] if row in batch.errors else
+                 {(position, is_literal): array[row].as_py() for position, fields in batch.fields.items()
+                  for is_literal, array in enumerate((fields.texts, fields.literals)) if array and array[row].is_valid})
+                for batch in splitter.batches([*((piece, False) for piece in pieces), ("", True)], 0, 0)
+                for row in range(batch.row_count)]
+
+    rng = random.Random(4)
+    keys = ['"a"', '"é"', '"x"'] * 6 + ['"A"', '":5,"', r'"a\":5"', r'"\u00e9"', '"a" ']
+    values = ["1", "-0.50e+3", "null", "true", "NaN", '""', '"é, "', r'"\"\u00e9\\"', '"}\n{"'] * 9 + [
+        "01", "1,2", "[1", "[1]", "{}", '{"a":1}', '": "', r'"\": 1"', r'"\ud83d"', r'"\q"', '"\udcff"', " 1", "nul"]
+    for _ in range(tries(400)):
+        names = rng.sample(keys, rng.randint(1, 3))
+        colon, comma, between = rng.choice([":", ": "]), rng.choice([",", ", ", ",\n"]), rng.choice(["\n", ",\r\n"])
+        rows = ["{" + comma.join(name + colon + rng.choice(values) for name in names) + "}" + between
+                for _ in range(rng.randint(2, 5))]
+        pieces = ["[", *rows, "]"] if "," in between else rows
+        assert rows_of_pieces(["".join(pieces)]) == rows_of_pieces(pieces), pieces
 
 
 @pytest.mark.parametrize("kind", [
@@ -131,10 +157,11 @@ def test_arrows_casts_agree_with_the_rules(kind: Any) -> None:
     rng = random.Random(kind.type.name)
     shapes = ["0", "-000", "0.00", "0,000", "00.000,0", "0.0e-00", "0" * 19, "0" * 9 + ".0", "0." + "0" * 40, "0x00"] \
         if kind.type.name not in ("DATE", "UNIXTIME_MICROS") else [
-        day + time for day in ("2000-00-00", "00.00.2000", "00/00/2000")
-        for time in ("", "", " 00", " 00:00", "T00:00:00.000Z", "T00:00:00-00:00")]
+        day + time for day in ("2000-00-00", "00.00.2000", "00/00/2000", "0/0/2000", "2000.0.00", "00-0-2000")
+        for time in ("", "", " 00", " 00:00", "T00:00:00.000Z", "T00:00:00-00:00", " 0:00", ", 0:00:00 PM", " 00:00am",
+                     " 00:00:00+00", " 0:00 -0000", " 00:00:00.0 UTC")]
     for _ in range(tries(200)):
-        options = ReadOptions(decimal=rng.choice([".", ",", None]), dates=rng.choice(["dmy", "mdy", None]))
+        options = ReadOptions(decimal=rng.choice([".", ",", None]), dates=rng.choice(["dmy", "mdy", "ymd", None]))
         text = re.sub("0", lambda _: rng.choice("0000111239"), rng.choice(shapes))
         values, faults, is_local = parsed(pyarrow.array([text], "string"), kind, options)
         try:
@@ -144,6 +171,19 @@ def test_arrows_casts_agree_with_the_rules(kind: Any) -> None:
             continue
         target = "timestamp[us]" if is_local and is_local.true_count else values.type
         assert not faults and values.cast(target) == usual.cast(target), text
+
+
+@pytest.mark.parametrize("kind", [column("v", "DATE"), column("v", "UNIXTIME_MICROS")], ids=lambda kind: kind.type.name)
+@pytest.mark.parametrize("epoch", [None, "s", "ms", "us", "ns"])
+def test_counts_since_1970_are_converted_as_the_rules_say(kind: Any, epoch: Any) -> None:
+    texts = [sign + digit * size for sign in ("", "-") for digit in "19" for size in range(1, 21)]
+    options = ReadOptions(epoch=epoch)
+    values, faults = value_cells(Fields(pyarrow.nulls(len(texts), "string"), pyarrow.array(texts)), kind, options)
+    for row, text in enumerate(texts):
+        try:
+            assert usual_text(text, kind, options, True) == values[row].as_py().isoformat() and row not in faults
+        except Misfit as misfit:
+            assert faults[row] == str(misfit)
 
 
 @pytest.mark.parametrize("bad_row", [b"a", b"a,b,c,d", b'a,b,"c', b"a,b,\xff"])

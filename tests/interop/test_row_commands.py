@@ -297,7 +297,7 @@ def people(cluster: MiniCluster, tmp_path: Path) -> Iterator[Path]:
 
 def test_a_dry_run_writes_nothing(cluster: MiniCluster, people: Path) -> None:
     given = ("table", "import", cluster.master_address, "people", str(people), "--dry-run", "--errors=5")
-    assert "try: --encoding windows-1252 if Excel" in run_ours(*given).stderr
+    assert "line 3: the text is not UTF-8" in run_ours(*given).stderr
     done = run_ours(*given, "--encoding=windows-1252")
     assert done.returncode == 1 and done.lines[-1] == "3 rows can be written"
     assert "cp1252" in done.lines[0] and "people.csv line 3: column 'id'" in done.stdout

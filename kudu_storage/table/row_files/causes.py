@@ -150,7 +150,7 @@ def undecoded_error(escaped: str, encoding: str, line: int) -> RowFileError:
     """Return the error for a row with invalid bytes, which are given as surrogate escapes."""
     shown = escaped[:_SHOWN].encode(errors="surrogateescape")
     return RowFileError(
-        f"{shown!r} is not {encoding.upper()}, although the text before it is", line=line, option="encoding",
+        f"the text is not {encoding.upper()}: it has {shown!r}", line=line, option="encoding",
         advice="save the file as UTF-8, or set the option encoding if the entire file has another encoding")
 
 
@@ -170,6 +170,8 @@ def _row_cause(fault: str, field: int, text: str, expected: int) -> _Cause:
                 _asks("short_rows", Choice(True, "empty fields were left out at the end of rows")))
     if fault == "cut":
         return "the file ends in the middle of this row: it is truncated", {}
+    if fault == "open array":
+        return "the file ends before the ] that closes its array: it is truncated", {}
     if fault == "long row":
         return f"the row has more than {ROW_BYTES_MAX // MIB} MiB", {}
     if fault == "escape":

@@ -18,7 +18,7 @@ lazy from pyarrow import compute
 from kudu_storage._native.rows import ColumnBlock, restored
 from kudu_storage.schema.cell_rules import DAYS, MICROS
 from kudu_storage.table.row_files.names import GUARDED
-from kudu_storage.table.row_files.notation import BLANKS, OTHER_MARK, Misfit, usual_text
+from kudu_storage.table.row_files.notation import BLANKS, MICRO_POWERS, OTHER_MARK, Misfit, moment, usual_text
 from kudu_storage.table.row_files.options import ReadOptions
 from kudu_storage.table.row_files.zones import to_utc
 lazy from kudu_storage.schema.schema import ColumnSchema, Schema
@@ -28,10 +28,14 @@ type Faults = dict[int, str]        # by row
 _NULL_WORDS: Final = ("NULL", "null", "Null", "\\N", "NA", "N/A", "n/a", "#N/A", "None", "none")
 _NOT_A_VALUE: Final = ("NaN", "nan", "NaT")     # In a column of real numbers, NaN is a number.
 _DIGITS_AS_ZEROS: Final = bytes.maketrans(b"123456789", b"0" * 9)
-_WITH_ZONE: Final = r".*(Z|[-+]00:00)"
-# Dates with two digits for day and month, by their order, and how to put the year first.
-_YEAR_LAST: Final = r"^(\d\d)(?:\.(\d\d)\.|/(\d\d)/)(\d{4})"
-_YEAR_FIRST: Final = {"dmy": r"\4-\2\3-\1", "mdy": r"\4-\1-\2\3"}
+# These patterns are for shapes, in which each digit is a zero.
+_OFFSET: Final = "Z|[-+]00(:?00)?"
+_SECONDS: Final = r":00(:00(\.0{1,6})?)?"
+_DATES: Final = {"ymd": r"(?P<year>0000)([-/.])(?P<month>00?)\2(?P<day>00?)",
+                 "dmy": r"(?P<day>00?)([-/.])(?P<month>00?)\2(?P<year>0000)",
+                 "mdy": r"(?P<month>00?)([-/.])(?P<day>00?)\2(?P<year>0000)"}
+_TIME: Final = (rf"((T|,? )(?P<hour>00?)(?P<rest>{_SECONDS}) ?(?P<half>[AP]M|[ap]m)? ?"
+                rf"((?P<offset>{_OFFSET})|(?P<utc>UTC))?)?")
 
 
 @dataclass(frozen=True, slots=True)
@@ -108,12 +112,17 @@ def parsed(texts: Any, column: ColumnSchema, options: ReadOptions, nulls: Collec
     return values, _outside_calendar(values) | faults, is_local
 
 
-def _has_shape(texts: Any, pattern: str) -> Any:
-    """Match texts in which each digit is a zero. A column has few such shapes, so this is faster than Arrow's regex."""
+def _shapes(texts: Any) -> Any:
+    """Return a dictionary array of the texts with zeros for their digits. A column has few such shapes."""
     validity, offsets, data = texts.buffers()
     zeros = pyarrow.py_buffer(data.to_pybytes().translate(_DIGITS_AS_ZEROS))
-    shapes = pyarrow.Array.from_buffers(texts.type, len(texts), [validity, offsets, zeros], offset=texts.offset) \
+    return pyarrow.Array.from_buffers(texts.type, len(texts), [validity, offsets, zeros], offset=texts.offset) \
         .dictionary_encode()
+
+
+def _has_shape(texts: Any, pattern: str) -> Any:
+    """Match the shapes of texts, which is faster than Arrow's regex."""
+    shapes = _shapes(texts)
     matches = [re.fullmatch(pattern, shape) is not None for shape in shapes.dictionary.to_pylist()]
     return pyarrow.array(matches, pyarrow.bool_()).take(shapes.indices)
 
@@ -124,11 +133,7 @@ def _usual(texts: Any, column: ColumnSchema, options: ReadOptions) -> tuple[Any,
     if kind == "BOOL":
         return _has_shape(texts, "true|false"), texts
     if kind in ("DATE", "UNIXTIME_MICROS"):
-        is_year_last = options.dates in _YEAR_FIRST and _has_shape(texts, r"00(\.00\.|/00/)0000.*").true_count
-        if is_year_last:
-            texts = compute.replace_substring_regex(texts, _YEAR_LAST, _YEAR_FIRST[options.dates or ""])
-        time = "" if kind == "DATE" else r"([T ]00:00(:00(\.0{1,6})?)?(Z|[-+]00:00)?)?"
-        return _has_shape(texts, f"0000-00-00{time}"), texts
+        return _usual_times(texts, options, has_time=kind != "DATE")
     # The limits keep a number within FLOAT, and within the 38 digits to which Arrow can rescale a decimal.
     digits = min(column.precision - column.scale, 19) if column.type.is_decimal else 19
     if (mark := options.decimal) is None:
@@ -140,6 +145,52 @@ def _usual(texts: Any, column: ColumnSchema, options: ReadOptions) -> tuple[Any,
         if old != new and old.encode() in texts.buffers()[2].to_pybytes():
             texts = compute.replace_substring(texts, old, new)
     return is_usual, texts
+
+
+def _usual_times(texts: Any, options: ReadOptions, *, has_time: bool) -> tuple[Any, Any]:
+    iso = f"0000-00-00([T ]00{_SECONDS}({_OFFSET})?)?" if has_time else "0000-00-00"
+    if (is_usual := _has_shape(texts, iso)).false_count:
+        no_number = "(?![0.]*$)" if has_time and options.epoch else ""
+        orders = {"ymd", options.dates or "ymd"}
+        texts = _in_iso(texts, [no_number + _DATES[order] + _TIME * has_time for order in orders])
+        is_usual = _has_shape(texts, iso)
+    return compute.and_not(is_usual, compute.starts_with(texts, "0000")), texts     # Only Arrow has a year 0.
+
+
+def _in_iso(texts: Any, patterns: Collection[str]) -> Any:
+    """Rewrite the dates and times whose shapes match. In all texts of one shape, each part is at the same place."""
+    shapes, rows, rewritten = _shapes(texts), [], []
+    for number, shape in enumerate(shapes.dictionary.to_pylist()):
+        if found := next(filter(None, (re.fullmatch(pattern, shape) for pattern in patterns)), None):
+            rows.append(compute.indices_nonzero(compute.equal(shapes.indices, pyarrow.scalar(number, "int32"))))
+            rewritten.append(_rearranged(texts.take(rows[-1]).cast("binary"), found))
+    if not rows:
+        return texts
+    places = pyarrow.concat_arrays(rows).cast("int64")
+    return compute.coalesce(compute.scatter(pyarrow.concat_arrays(rewritten), places, max_index=len(texts) - 1)
+                            .cast(texts.type), texts)
+
+
+def _rearranged(texts: Any, shape: re.Match[str]) -> Any:
+    """Join the parts of texts of one shape in the order of ISO 8601. An invalid hour before AM or PM gives null."""
+    def joined(*parts: Any) -> Any:
+        return compute.binary_join_element_wise(
+            *(pyarrow.scalar(part, "binary") if isinstance(part, str) else part for part in (*parts, "")))
+
+    def part(name: str) -> tuple[Any, ...]:
+        digits = compute.binary_slice(texts, *shape.span(name))
+        return ("0", digits) if shape[name] == "0" else (digits,)
+
+    date = *part("year"), "-", *part("month"), "-", *part("day")
+    if not shape.groupdict().get("hour"):
+        return joined(*date)
+    hour = part("hour")
+    if half := shape["half"]:
+        hours = joined(*hour)
+        hour = _each(hours.view("string"), hours.is_valid(),
+                     lambda text: f"{moment(f'2000-01-01 {text}:00 {half}'):%H}", hours)[:1]
+    zone = part("offset") if shape["offset"] else ("Z",) if shape["utc"] else ()
+    return joined(*date, " ", *hour, *part("rest"), *zone)
 
 
 def _each(texts: Any, mask: Any, rule: Callable[[str], object], others: Any) -> tuple[Any, Faults]:
@@ -163,7 +214,7 @@ def _each(texts: Any, mask: Any, rule: Callable[[str], object], others: Any) -> 
 def _cast(texts: Any, column: ColumnSchema) -> tuple[Any, Any]:
     target = arrow_type(column)
     if pyarrow.types.is_timestamp(target):
-        has_zone = _has_shape(texts, _WITH_ZONE)
+        has_zone = _has_shape(texts, f".*:00.*({_OFFSET})")
         is_local = compute.invert(has_zone)
         if not is_local.true_count:
             return texts.cast(target), is_local
@@ -191,6 +242,9 @@ def value_cells(fields: Fields, column: ColumnSchema, options: ReadOptions) -> t
     for texts, are_literals in ((fields.texts, False), (fields.literals, True)):
         if texts is None or texts.null_count == len(texts):
             continue
+        if (counted := _counted(texts, column, options, are_literals)) is not None:
+            parts.append(counted)
+            texts = without(counted.is_valid(), texts)
         values, found, is_local = parsed(texts, column, replace(options, decimal=".") if are_literals else options,
                                          ("", *null_words(column, options)), are_literals)
         if is_local is not None and is_local.true_count:
@@ -198,6 +252,19 @@ def value_cells(fields: Fields, column: ColumnSchema, options: ReadOptions) -> t
         parts.append(values)
         faults |= found
     return compute.coalesce(*parts) if parts else pyarrow.nulls(len(fields.texts), arrow_type(column)), faults
+
+
+def _counted(texts: Any, column: ColumnSchema, options: ReadOptions, are_literals: bool) -> Any:
+    """Convert the integers that can only count days or units since 1970, and are too short to be out of range."""
+    if column.type.name == "DATE" and are_literals and not options.epoch:
+        kind, digits, power = "int32", 5, 0
+    elif column.type.name == "UNIXTIME_MICROS" and options.epoch in ("s", "ms", "us") and options.dates != "ymd":
+        kind, digits, power = "int64", 16, MICRO_POWERS[options.epoch]
+    else:
+        return None
+    is_count = compute.and_not(_has_shape(texts, f"[-0]?0{{1,{digits - power}}}"), is_among(texts, options.null or ()))
+    counts = without(compute.invert(is_count), texts).cast(kind)
+    return compute.multiply(counts, pyarrow.scalar(10**power, kind)).view(arrow_type(column))
 
 
 def _in_zone(values: Any, faults: Faults, is_local: Any, texts: Any, zone: str | None) -> tuple[Any, Faults]:

@@ -4,7 +4,7 @@ The header decides both. The separator is the one that splits some line into the
 that one are a title. Pure.
 """
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
@@ -82,16 +82,16 @@ def find_layout(text: str, schema: Schema, options: ReadOptions) -> Layout:
                    dialect, names)
 
 
-def _lines(text: str, at: int, dialect: Dialect, names: ColumnNames) -> list[_Line]:
+def _lines(text: str, at: int, dialect: Dialect, names: ColumnNames) -> Iterator[_Line]:
     """Split the first rows, up to one whose quotes make no sense."""
-    lines: list[_Line] = []
     number = 1 + (at > 0)
-    while at < len(text) and len(lines) < LINES_MAX and not (row := dialect.row(text, at)).fault:
+    for _ in range(LINES_MAX):
+        if at == len(text) or (row := dialect.row(text, at)).fault:
+            return
         fields = tuple(map(dialect.text, row.fields))
         found = {names.find(field) for field in fields} - {None, LEFT_OUT}
-        lines.append(_Line(dialect.separator, number, row.end, fields, len(found)))
+        yield _Line(dialect.separator, number, row.end, fields, len(found))
         at, number = row.end, number + line_ends(text, at, row.end)
-    return lines
 
 
 def _layout(line: _Line, dialect: Dialect, names: ColumnNames) -> Layout:

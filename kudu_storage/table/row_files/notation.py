@@ -45,7 +45,7 @@ _TIME: Final = re.compile(
 _MONTH_NAMES: Final = "january february march april may june july august september october november december"
 _MONTHS: Final = {name[:size]: number for number, name in enumerate(_MONTH_NAMES.split(), 1) for size in (3, None)} \
     | {"sept": 9}
-_MICRO_POWERS: Final = {"s": 6, "ms": 3, "us": 0, "ns": -3}
+MICRO_POWERS: Final = {"s": 6, "ms": 3, "us": 0, "ns": -3}
 _MICROS_PER_DAY: Final = 86_400_000_000
 
 
@@ -214,7 +214,7 @@ def _micros(text: str, unit: str | None) -> int:
     count = number(text, ".")
     if unit is None:
         raise Misfit("number")
-    micros = _EXACT.scaleb(_uncut(count), _MICRO_POWERS[unit])
+    micros = _EXACT.scaleb(_uncut(count), MICRO_POWERS[unit])
     if micros != micros.to_integral_value():
         raise Misfit("fine")
     if not MICROS.start <= micros < MICROS.stop:

@@ -83,6 +83,8 @@ class RowsFromFile:
         if kind.kind != "text":
             raise RowFileError(f"it is {kind.words}", advice=kind.advice)
         assert isinstance(self._source, FileSource)
+        if name.suffix in _PACKED_ENDINGS and self._source.size_bytes == 0:
+            raise RowFileError("the compressed file has no bytes: it is truncated")
         start = self._source.head[:64].lstrip(b"\xef\xbb\xbf \t\r\n")
         is_json = start[:1] == b"{" or (start[:1] == b"[" and start[1:].lstrip()[:1] in (b"{", b"]"))
         if said in ("parquet", "arrow") or (said in ("csv", "tsv") and is_json and not given):

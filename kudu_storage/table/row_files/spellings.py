@@ -6,7 +6,7 @@ columns of the file have decimal commas; and dates with points have the day firs
 """
 import contextlib
 import datetime
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass, field
 from typing import Any, Final
 
@@ -30,7 +30,7 @@ from kudu_storage.table.row_files.notation import (
 from kudu_storage.table.row_files.options import ReadOptions
 
 _MARK_NAMES: Final = {".": "point", ",": "comma"}
-_DATE_LENGTH_MAX: Final = len("31. 12. 20261")       # One more digit shows that a year is too long.
+_YEAR_LAST: Final = r"^(?P<date>\d\d?\D+\d\d?\D+\d+)"       # Only these show signs, and their times show none.
 _EPOCH: Final = datetime.datetime(1970, 1, 1)
 # Signs that leave an ambiguity, and those that resolve it.
 _QUESTIONS: Final = ((("point unsure", "comma unsure"), ("point", "comma")),
@@ -64,13 +64,13 @@ class Spelling:
         return any(any(sign in self.seen for sign in questions) and not any(sign in self.seen for sign in deciding)
                    for questions, deciding in _QUESTIONS)
 
-    def weigh(self, fields: Fields, lines: Callable[[], Sequence[int]], options: ReadOptions) -> None:
-        """Keep the first value that shows each sign. `lines` returns the line of each row."""
+    def weigh(self, fields: Fields, line_of: Callable[[int], int], options: ReadOptions) -> None:
+        """Keep the first value that shows each sign."""
         if self.column.type.is_binary or self.column.type.name == "BOOL":
             return
         for sign, row in self._signs(fields, options):
             if row >= 0 and sign not in self.seen:
-                self.seen[sign] = Seen(lines()[row], fields.text(row).strip(BLANKS))
+                self.seen[sign] = Seen(line_of(row), fields.text(row).strip(BLANKS))
 
     def _signs(self, fields: Fields, options: ReadOptions) -> Iterator[tuple[str, int]]:
         """Yield signs with the first row that shows each, or -1."""
@@ -81,19 +81,21 @@ class Spelling:
         if self.column.type.name not in ("DATE", "UNIXTIME_MICROS"):
             yield from mark_signs(texts)
             return
-        dates = without(compute.match_substring_regex(texts, r"^\d{3}"), texts)
-        yield from _distinct_signs(compute.utf8_slice_codeunits(dates, 0, _DATE_LENGTH_MAX), date_signs)
+        yield from _distinct_signs(compute.struct_field(compute.extract_regex(texts, _YEAR_LAST), "date"), date_signs)
         if fields.literals is not None and self.column.type.name != "DATE" and not options.epoch \
                 and "micros" not in self.seen:
             def signs_of(text: str) -> set[str]:
                 is_date = options.dates == "ymd" and is_compact_date(text)
                 return epoch_signs(text) if text[-1].isdigit() and text not in words and not is_date else set()
 
-            yield from _distinct_signs(fields.literals, signs_of)
+            for sign, row in _distinct_signs(fields.literals, signs_of):
+                yield sign, row
+                if sign == "micros":        # No other number can change that.
+                    return
 
 
 def _first(mask: Any) -> int:
-    return int(compute.index(mask, True).as_py()) if mask.true_count else -1
+    return int(compute.indices_nonzero(mask)[0].as_py()) if mask.true_count else -1
 
 
 def mark_signs(texts: Any) -> Iterator[tuple[str, int]]:
@@ -109,10 +111,11 @@ def mark_signs(texts: Any) -> Iterator[tuple[str, int]]:
 
 
 def _distinct_signs(texts: Any, signs_of: Callable[[str], set[str]]) -> Iterator[tuple[str, int]]:
-    firsts: dict[str, str] = {}
+    seen: set[str] = set()
     for text in texts.drop_null().unique().to_pylist():
-        firsts = dict.fromkeys(signs_of(text), text) | firsts
-    return ((sign, compute.index(texts, text).as_py()) for sign, text in firsts.items())
+        for sign in signs_of(text) - seen:
+            seen.add(sign)
+            yield sign, _first(is_among(texts, [text]))
 
 
 def decide(spellings: Collection[Spelling], options: ReadOptions) -> None:

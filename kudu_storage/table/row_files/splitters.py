@@ -3,12 +3,13 @@
 A row that cannot be split keeps its place in its batch, so that errors are reported in the order of the file.
 """
 import contextlib
+import io
 import json
 import re
+from bisect import bisect_left
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from functools import cache
-from itertools import accumulate, pairwise
+from itertools import accumulate, chain, compress, islice, pairwise
 from typing import Any, Final, NamedTuple
 
 lazy import pyarrow
@@ -30,13 +31,13 @@ class Batch:
     Attributes:
         fields: The fields by the position of their column in the table. A column that no row has may be absent.
         errors: The errors of the rows that could not be split.
-        lines: Returns the line on which each row begins. Most batches are never asked.
+        line_of: Returns the line on which a row begins.
     """
 
     row_count: int
     fields: Mapping[int, Fields]
     errors: Mapping[int, RowFileError]
-    lines: Callable[[], Sequence[int]]
+    line_of: Callable[[int], int]
 
 
 class Splitter:
@@ -70,8 +71,16 @@ class Splitter:
         return found.end() if found else len(text)
 
 
-def _lines_at(text: str, line: int, starts: Iterable[int]) -> list[int]:
-    return list(accumulate((line_ends(text, *span) for span in pairwise((0, *starts))), initial=line))[1:]
+def _lines_at(text: str, line: int, starts: Iterable[int]) -> Callable[[int], int]:
+    """Return a `Batch.line_of` that counts lines only as far as it is asked. Most batches are never asked."""
+    lines: list[int] = []
+    rest = accumulate((line_ends(text, *span) for span in pairwise(chain([0], starts))), initial=line)
+
+    def line_of(row: int) -> int:
+        lines.extend(islice(rest, max(row + 2 - len(lines), 0)))
+        return lines[row + 1]
+
+    return line_of
 
 
 # -- CSV ---------------------------------------------------------------------------------------------------------------
@@ -94,10 +103,11 @@ class Dialect:
         field = rf'{blanks * skip_blanks}({quoted}|(?!")[^{mark}\r\n]*+){blanks}'
         self._fields = re.compile(field + mark, re.DOTALL)
         self._row = re.compile(rf"((?:{field.replace('(', '(?:', 1)}{mark})*+)(?:{field}(\r\n?|\n|\Z)?)?", re.DOTALL)
-        # Rows that pyarrow reads as this grammar does, and that are not empty. The pattern is for RE2.
-        quoted, rest = r'"[^"\\]*"' if escape else r'"([^"]|"")*"', rf"[^{mark}\r\n]*"
-        self.regular = None if skip_blanks else (rf'^\n(([ \t]*{mark})*({quoted}|[ \t]*[^" \t{mark}\r\n]{rest})'
-                                                 rf'({mark}({quoted}|[^"{mark}\r\n]{rest})?)*(\r\n?|\n))*$')
+        # A row that pyarrow reads as this grammar does, and that is not empty. These patterns are for RE2.
+        quoted, rest = r'"[^"\\]*"' if escape else r'"(?:[^"]|"")*"', rf"[^{mark}\r\n]*"
+        self.regular = None if skip_blanks else (rf'([ \t]*{mark})*({quoted}|[ \t]*[^" \t{mark}\r\n]{rest})'
+                                                 rf'({mark}({quoted}|[^"{mark}\r\n]{rest})?)*(\r\n?|\n)')
+        self._quoted = f"(^|{mark}){quoted}"
 
     def row(self, text: str, at: int) -> CsvRow:
         found = self._row.match(text, at)
@@ -109,6 +119,12 @@ class Dialect:
     def starts(self, text: str, end: int) -> Iterator[int]:
         """Yield where the rows of a regular text begin."""
         return (found.start() for found in self._row.finditer(text, 0, end))
+
+    def separator_counts(self, rows: Any) -> Any:
+        """Count the separators outside quotes in an array of regular rows."""
+        if b'"' in rows.buffers()[2].to_pybytes():
+            rows = compute.replace_substring_regex(rows, self._quoted, r"\1")
+        return compute.count_substring(rows, self.separator)
 
     def text(self, field: str) -> str:
         """Remove a field's quotes."""
@@ -125,7 +141,7 @@ class Dialect:
 
 
 class CsvSplitter(Splitter):
-    """pyarrow gets regular text as it is. It would misread the rest, or name no line, so that is rewritten row by row.
+    """pyarrow gets regular text as it is. It would misread the rest, or name no line, so that is rewritten first.
 
     Args:
         positions: For each field, the position of its column in the table, or LEFT_OUT.
@@ -143,35 +159,64 @@ class CsvSplitter(Splitter):
         limit = text.rfind('"') if text.count('"') % 2 else len(text)       # The last line end may be inside quotes.
         end = len(text) if is_last else max(text.rfind("\n", 0, limit), text.rfind("\r", 0, limit)) + 1
         if end and len(text) - end < ROW_BYTES_MAX and (columns := self._regular(text[:end])) is not None:
-            return Batch(*columns, {}, cache(lambda: _lines_at(text, line, self._dialect.starts(text, end)))), end
+            return Batch(*columns, {}, _lines_at(text, line, self._dialect.starts(text, end))), end
         return self._rewritten(text, line, is_last)
 
+    def _regular(self, text: str) -> tuple[int, dict[int, Fields]] | None:
+        if pattern := self._dialect.regular:
+            # A row may have bad bytes, or another number of fields.
+            with contextlib.suppress(UnicodeEncodeError, pyarrow.ArrowInvalid):
+                columns = self._columns(data := _data(text))
+                return columns if compute.match_substring_regex(data, rf"^\n({pattern})*$").as_py() else None
+        return None
+
     def _rewritten(self, text: str, line: int, is_last: bool) -> tuple[Batch, int]:
-        rows: list[str] = []
-        lines, errors, at = [], {}, 0
-        while at < len(text):
+        """Only the rows that `_padded()` leaves are split in Python. Each of them begins and ends with a line."""
+        lines = io.StringIO(text, newline="").readlines()
+        starts = [0, *accumulate(map(len, lines))]
+        rows = self._padded(lines)      # by the line on which they begin
+        errors, end = {}, 0
+        for number in [number for number, padded in enumerate(rows) if padded is None]:
+            if (at := starts[number]) < end:
+                continue
             row = self._dialect.row(text, at)
             if not is_last and (row.fault == "open quote" or not (row.fault or row.line_end)):
                 if len(text) - at <= ROW_BYTES_MAX:
+                    del rows[number:]
                     break
                 row = row._replace(fault=row.fault or "long row")
             end = self._next_line(text, row.end) if row.fault else row.end
+            after = bisect_left(starts, end, number)
+            rows[number:after] = [None] * (after - number)      # A line inside quotes may look like a row.
             if row.fault or not self._is_empty(text[at:end - len(row.line_end)], row):
-                if (error := self._error(row, text[at:end], line)) is not None:
-                    errors[len(rows)] = error
+                if (error := self._error(row, text[at:end], line + number)) is not None:
+                    errors[number] = error
                 fields = [] if error else row.fields[:len(self._positions)]
-                rows.append(self._dialect.joined(fields + [""] * (len(self._positions) - len(fields))))
-                lines.append(line)
-            at, line = end, line + line_ends(text, at, end)
-        return Batch(*(self._columns(_data("".join(rows))) if rows else (0, {})), errors, lambda: lines), at
+                rows[number] = self._dialect.joined(fields + [""] * (len(self._positions) - len(fields)))
+        numbers = list(compress(range(len(rows)), rows))
+        columns = self._columns(_data("".join(filter(None, rows)))) if numbers else (0, {})
+        return Batch(*columns, {bisect_left(numbers, number): error for number, error in errors.items()},
+                     lambda row: line + numbers[row]), starts[len(rows)]
 
-    def _regular(self, text: str) -> tuple[int, dict[int, Fields]] | None:
-        pattern = self._dialect.regular
-        # A row may still have bad bytes, or another number of fields.
-        with contextlib.suppress(UnicodeEncodeError, pyarrow.ArrowInvalid):
-            if pattern and compute.match_substring_regex(data := _data(text), pattern).as_py():
-                return self._columns(data)
-        return None
+    def _padded(self, lines: list[str]) -> list[str | None]:
+        """Give each line that is a regular row the expected number of fields, if only empty ones at its end differ."""
+        if not self._dialect.regular:
+            return [None] * len(lines)
+        try:
+            whole = pyarrow.array(lines, "string")
+        except UnicodeEncodeError:
+            return [None] * len(lines)
+        separator, width = self._dialect.separator, len(self._positions)
+        rows = compute.ascii_rtrim(whole, f"{separator}\r\n")
+        lacking = compute.subtract(pyarrow.scalar(width - 1, "int32"), self._dialect.separator_counts(rows))
+        is_regular = compute.match_substring_regex(whole, f"^{self._dialect.regular}$")
+        is_unfit = compute.or_(compute.invert(is_regular), compute.less(lacking, pyarrow.scalar(0, "int32")))
+        if not self._short_rows:
+            trimmed = compute.subtract(*map(compute.binary_length, (compute.ascii_rtrim(whole, "\r\n"), rows)))
+            is_unfit = compute.or_(is_unfit, compute.greater(lacking, trimmed))
+        ends = pyarrow.array([separator * count + "\n" for count in range(width)], "string")
+        return list(compute.binary_join_element_wise(rows, ends.take(without(is_unfit, lacking)),
+                                                     pyarrow.scalar("", "string")).to_pylist())
 
     def _is_empty(self, text: str, row: CsvRow) -> bool:
         blanks = "" if self._is_blank_a_row and len(row.fields) >= len(self._positions) else " \t"
@@ -230,6 +275,8 @@ _DECODER: Final = json.JSONDecoder(parse_int=str.encode, parse_float=str.encode,
                                    object_pairs_hook=tuple, strict=False)
 _LITERALS: Final[Mapping[type, Callable[[Any], bytes]]] = {
     bytes: bytes, bool: (b"false", b"true").__getitem__, tuple: lambda _: b"{...}", list: lambda _: b"[...]"}
+_KEY_END: Final = re.compile('": *')
+_SCALAR: Final = r'^("([^"\\]|\\.)*"|-?(0|[1-9]\d*)(\.\d+)?([eE][-+]?\d+)?|true|false|null|NaN)$'        # for RE2
 _NO_SPACE: Final = re.compile(r"[^ \t\r\n]")
 _NO_COMMA: Final = re.compile(r"[^ \t\r\n,]")
 _UNFINISHED: Final = re.compile(r"[\w.+\\-]*\s*\Z")
@@ -237,6 +284,15 @@ _TRAILING_COMMA: Final = re.compile(r'("(?:[^"\\]++|\\.)*+"?)|,(?=\s*[]}])', re.
 _SURROGATE: Final = re.compile("[\ud800-\udfff]")
 
 type _Fault = tuple[str, str]       # its name, and the text to show
+type _Row = tuple[int, Any, _Fault | None]
+
+
+class _Run(NamedTuple):
+    """The rows at the start of a text that differ only in their values. `columns` are in the order of their keys."""
+
+    columns: list[Fields]
+    starts: Iterable[int]
+    end: int
 
 
 class JsonSplitter(Splitter):
@@ -252,13 +308,25 @@ class JsonSplitter(Splitter):
         self._positions: dict[str, int] = {}
         self._place = "start"       # and then "objects", or "array" and "end"
         self._at = 0                # of the unread text
+        self._is_after_fault = False        # The text that was skipped last may have closed the array.
 
     def _split(self, text: str, line: int, is_last: bool) -> tuple[Batch, int]:
+        rows = self._objects(text, is_last)
+        first = list(islice(rows, 1))
+        batch = self._batch(text, line, first)
+        if first and not batch.errors and (run := _run(text, first[0][0], self._next_row(text))):
+            self._at = run.end
+            fields = {self._positions[key]: column for (key, _), column in zip(first[0][1], run.columns, strict=True)
+                      if self._positions[key] != LEFT_OUT}
+            batch = Batch(len(run.columns[0].texts), fields, {}, _lines_at(text, line, run.starts))
+        return _concatenated(batch, self._batch(text, line, rows)), self._at
+
+    def _batch(self, text: str, line: int, rows: Iterable[_Row]) -> Batch:
         starts: list[int] = []
         faults: dict[int, _Fault] = {}
         by_position: dict[int, list[Any]] = {}
         by_key: dict[str, list[Any]] = {}
-        for row, (start, pairs, fault) in enumerate(self._objects(text, is_last)):
+        for row, (start, pairs, fault) in enumerate(rows):
             starts.append(start)
             if fault:
                 faults[row] = fault
@@ -278,16 +346,17 @@ class JsonSplitter(Splitter):
                     faults[row] = "same key", key
         fields = {position: _fields(column + [None] * (len(starts) - len(column)), faults)
                   for position, column in by_position.items()}
-        lines = cache(lambda: _lines_at(text, line, starts))
-        errors = {row: undecoded_error(shown, self._encoding, lines()[row]) if fault == "undecoded"
-                  else row_error(fault, lines()[row], shown) for row, (fault, shown) in faults.items()}
-        return Batch(len(starts), fields, errors, lines), self._at
+        line_of = _lines_at(text, line, starts)
+        errors = {row: undecoded_error(shown, self._encoding, line_of(row)) if fault == "undecoded"
+                  else row_error(fault, line_of(row), shown) for row, (fault, shown) in faults.items()}
+        return Batch(len(starts), fields, errors, line_of)
 
-    def _objects(self, text: str, is_last: bool) -> Iterator[tuple[int, Any, _Fault | None]]:
+    def _objects(self, text: str, is_last: bool) -> Iterator[_Row]:
         """Yield the start of each complete row, and its pairs or its fault."""
         has_undecoded = not text.isascii() and UNDECODED.search(text)
         self._at = 0
         while (at := self._next_row(text)) < len(text):
+            self._is_after_fault = True
             if text[at] != "{" or self._place == "end":
                 self._at = self._next_line(text, at)
                 yield at, (), ("no object", _shown(text, at))
@@ -309,8 +378,11 @@ class JsonSplitter(Splitter):
                 self._at = start if start and text.startswith("{", start) else self._next_line(text, error.pos)
                 yield at, (), ("syntax" if not is_cut else "cut" if is_last else "long row", _shown(text, error.pos))
             else:
+                self._is_after_fault = False
                 found = has_undecoded and UNDECODED.search(text, at, self._at)
                 yield (at, (), ("undecoded", found[0])) if found else (at, pairs, None)
+        if is_last and self._place == "array" and not self._is_after_fault:
+            yield len(text), (), ("open array", "")
 
     def _next_row(self, text: str) -> int:
         """Skip whitespace, and the brackets and commas of an array of rows."""
@@ -321,6 +393,71 @@ class JsonSplitter(Splitter):
             self._place, self._at = "array" if found[0] == "[" else "end", found.end()
         self._at = len(text)
         return self._at
+
+
+def _run(text: str, start: int, end: int) -> _Run | None:
+    """Split a text by columns if all its rows are like the valid one at `start`, which is several times faster.
+
+    `end` is where the second row begins. The last row is left out, because it may be incomplete.
+    """
+    if not (found := _KEY_END.search(text, start, end)):
+        return None
+    key_end = found[0].encode()
+    with contextlib.suppress(ValueError):       # There are bad bytes or escapes, or a row is not like the first.
+        data = text[start:].encode()
+        head = text[start:found.start()].encode()
+        firsts = (text[start:end].encode() + head).split(key_end)[1:]
+        # Each piece is a value, and a tail that ends with the next key.
+        pieces = compute.split_pattern(pyarrow.array([data], "binary"), key_end).values[1:]
+        width = len(firsts)
+        if (count := (len(pieces) - 1) // width * width) and _tail(head) == head:
+            columns = [_scalars(pieces.take(pyarrow.arange(place, count, width)), _tail(piece))
+                       for place, piece in enumerate(firsts)]
+            first_key_ends = islice(re.compile(found[0]).finditer(text, start), 0, None, width)
+            last = key_end.join([head, *pieces[count:].to_pylist()]).decode()
+            return _Run(columns, (each.start() - found.start() + start for each in first_key_ends),
+                        len(text) - len(last))
+    return None
+
+
+def _tail(piece: bytes) -> bytes:
+    """Return the key at the end of a piece, with the punctuation before it."""
+    if piece.endswith(b"\\"):
+        raise ValueError("the quote after this piece may be escaped")
+    return piece[len(piece[:piece.rindex(b'"')].rstrip(b" \t\r\n,{}")):]
+
+
+def _scalars(pieces: Any, tail: bytes) -> Fields:
+    """Return the values before a tail, as `_fields()` would. Raises ValueError if a piece has anything else."""
+    values = compute.binary_slice(pieces, 0, -len(tail))
+    if compute.ends_with(pieces, tail).false_count or compute.match_substring_regex(values, _SCALAR).false_count:
+        raise ValueError("a piece is not one value with this tail")
+    is_string = compute.starts_with(values, '"')
+    strings = without(compute.invert(is_string), values)
+    texts = compute.binary_slice(strings, 1, -1).view("string")
+    if b"\\" in values.buffers()[2].to_pybytes():
+        is_escaped = compute.match_substring(values, "\\")
+        decoded = _DECODER.decode(f"[{b','.join(values.filter(is_escaped).to_pylist()).decode()}]")
+        texts = compute.replace_with_mask(texts, is_escaped, pyarrow.array(decoded, "string"))
+    if not is_string.false_count:
+        return Fields(texts)
+    return Fields(texts, without(compute.or_(is_string, is_among(values, ["null"])), values).view("string"))
+
+
+def _concatenated(first: Batch, second: Batch) -> Batch:
+    def joined(*arrays: Any) -> Any:
+        return pyarrow.concat_arrays([pyarrow.nulls(batch.row_count, "string") if array is None else array
+                                      for batch, array in zip((first, second), arrays, strict=True)])
+
+    fields, count = {}, first.row_count
+    for position in {**first.fields, **second.fields}:
+        one, other = (batch.fields.get(position, Fields(None)) for batch in (first, second))
+        has_literals = one.literals is not None or other.literals is not None
+        fields[position] = Fields(joined(one.texts, other.texts),
+                                  joined(one.literals, other.literals) if has_literals else None)
+    return Batch(count + second.row_count, fields,
+                 {**first.errors, **{count + row: error for row, error in second.errors.items()}},
+                 lambda row: first.line_of(row) if row < count else second.line_of(row - count))
 
 
 def _shown(text: str, at: int) -> str:

@@ -96,7 +96,7 @@ class TextRowsFile:
         source = self._text.source
         for batch in self._batches(self._text.pieces(source.start()) if source.is_regular else [self._text.head]):
             for position, fields in batch.fields.items():
-                self.spellings[position].weigh(fields, batch.lines, self._options)
+                self.spellings[position].weigh(fields, batch.line_of, self._options)
             # No pass gets beyond a batch of nothing but errors, such as one of a file in another format.
             if is_enough() or len(batch.errors) == batch.row_count > self._options.errors_max:
                 return
@@ -152,7 +152,7 @@ class TextRowsFile:
         for row in sorted(bad):
             if (found := batch.errors.get(row)) is None:
                 fault, spelling, fields = misfits[row]
-                found = value_error(fault, spelling, fields.text(row), batch.lines()[row])
+                found = value_error(fault, spelling, fields.text(row), batch.line_of(row))
             found.path = self._text.source.path
             if len(self.errors) >= self._options.errors_max:
                 end, error = row, found
@@ -174,7 +174,7 @@ class TextRowsFile:
         values, faults = value_cells(fields, spelling.column, options)
         if all(_QUESTIONS.get(fault) is None or getattr(options, _QUESTIONS[fault]) for fault in faults.values()):
             return values, faults
-        spelling.weigh(fields, batch.lines, self._options)
+        spelling.weigh(fields, batch.line_of, self._options)
         if spelling.is_open and self._text.source.is_regular:
             self._look(lambda: not spelling.is_open)
         decide(self.spellings.values(), self._options)

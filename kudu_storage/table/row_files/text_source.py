@@ -6,14 +6,16 @@ from collections.abc import Iterable, Iterator
 from typing import Final
 
 from kudu_storage.errors import Choice, RowFileError
+from kudu_storage.table.row_files.causes import undecoded_error
 from kudu_storage.table.row_files.source import PIECE_BYTES, FileSource
 
 # Bytes that are invalid in the encoding become these surrogates, so that they are the error of only their row.
 UNDECODED: Final = re.compile("[\udc80-\udcff]+")
-_MARKS: Final = {codecs.BOM_UTF8: "utf-8", codecs.BOM_UTF16_LE: "utf-16-le", codecs.BOM_UTF16_BE: "utf-16-be"}
+# The mark of UTF-32 only begins like that of UTF-16.
+_MARKS: Final = {codecs.BOM_UTF32_LE: "", codecs.BOM_UTF8: "utf-8", codecs.BOM_UTF16_LE: "utf-16-le",
+                 codecs.BOM_UTF16_BE: "utf-16-be"}
 # The first character beyond ASCII is invalid, or the text begins with a zero, as UTF-16 does without its mark.
-_OTHER_ENCODING: Final = re.compile(".?\0|[\0-\x7f]*+[\udc80-\udcff]")
-_WESTERN: Final = "Excel has saved it in a western language, or else the name of its encoding"
+_OTHER_ENCODING: Final = re.compile(f"[^\udc80-\udcff]??(\0)|[\0-\x7f]*+({UNDECODED.pattern})")
 
 
 def line_ends(text: str, start: int, end: int) -> int:
@@ -36,8 +38,6 @@ class TextSource:
         self.source = source
         marked = next((name for mark, name in _MARKS.items() if source.head.startswith(mark)), "")
         given = codecs.lookup(encoding).name.removesuffix("-sig") if encoding else ""
-        if given.startswith("utf-32"):          # Its mark may begin like that of UTF-16.
-            marked = ""
         if marked and not marked.startswith(given):
             raise RowFileError(f"the file begins with the byte-order mark of {marked}, but the option encoding is "
                                f"{encoding!r}", option="encoding", choices=[Choice(marked)])
@@ -45,8 +45,7 @@ class TextSource:
         self.encoding = marked or {"": "utf-8", "utf-16": "utf-16-le"}.get(given, given)    # as Windows has it
         self.head = next(self.pieces([source.head]))
         if not given and (found := _OTHER_ENCODING.match(self.head[0])):
-            raise RowFileError(f"the text is not {self.encoding.upper()}", option="encoding",
-                               line=1 + line_ends(found[0], 0, found.end()), choices=[Choice("windows-1252", _WESTERN)])
+            raise undecoded_error(found[1] or found[2], self.encoding, 1 + line_ends(found[0], 0, found.end()))
 
     def pieces(self, reading: Iterable[bytes]) -> Iterator[tuple[str, bool]]:
         """Yield each piece of a pass, and whether it is the last. No piece ends between CR and LF."""

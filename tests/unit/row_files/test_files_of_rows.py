@@ -166,12 +166,9 @@ REFUSED: dict[str, tuple[str | bytes, str, str]] = {
                                       "decimal='.' if that is 1.234, or decimal=',' if that is 1234"),
     "both decimal marks": ("id;weight\n1;1,5\n2;1.5\n", "rows.csv",
                            "'1.5' in line 3 and '1,5' in line 2 are in different formats"),
-    "an encoding": ("id,name\n1,İzmir\n".encode("cp1254"), "rows.csv",
-                    "line 2: the text is not UTF-8; try: encoding='windows-1252' if"),
-    "a header's encoding": ("id,größe\n1,2\n".encode("cp1252"), "rows.csv", "line 1: the text is not UTF-8; try: enc"),
-    "UTF-16 without a mark": ("id\n1\n".encode("utf-16-be"), "rows.csv", "line 1: the text is not UTF-8; try: enc"),
+    "a header's encoding": ("id,größe\n1,2\n".encode("cp1252"), "rows.csv", "line 1: the text is not UTF-8"),
     "a damaged character": ("id,name\n1,Müller\n".encode() + b"2,M\xfcller\n", "rows.csv",
-                            "line 3: b'\\xfc' is not UTF-8, although the text before"),
+                            "line 3: the text is not UTF-8: it has b'\\xfc'"),
     "short years": ("id,joined\n1,31/12/26\n", "rows.csv", "century=1950 if years are from 1950 to 2049"),
     "a number that was cut off": ("id,weight\n1.23E+15,1\n", "rows.csv",
                                   "line 2: column 'id' (INT64): '1.23E+15' was cut off by a spreadsheet: "
@@ -188,6 +185,7 @@ REFUSED: dict[str, tuple[str | bytes, str, str]] = {
     "digits": ("id,amount\n1,0.125\n", "rows.csv",
                "'0.125' has more digits than the column can store (precision 12, scale 2)"),
     "no such day": ("id,joined\n1,2026-02-30\n", "rows.csv", "'2026-02-30' is not a valid date or time"),
+    "no such year": ("id,seen\n1,0000-12-31 23:00-05\n", "rows.csv", "is not a valid date or time"),
     "a time of day": ("id,joined\n1,2026-02-03 10:00\n", "rows.csv", "has a time of day, and the column has dates"),
     "seconds since 1970": ("id,seen\n1,1767225600\n", "rows.csv", "epoch='s' if that is 2026-01-01T00:00:00"),
     "milliseconds since 1970": ('{"id":1,"seen":1767225600000}\n', "rows.jsonl",
@@ -224,13 +222,15 @@ REFUSED: dict[str, tuple[str | bytes, str, str]] = {
                          "line 3: column 'id' (INT64): 'id' is the column's name: the header is repeated here"),
     "JSON that is none": ('{"id":1}\n{"id":2,"name"}\n', "rows.jsonl", "line 2: invalid JSON: '}"),
     "JSON that was cut": ('{"id":1}\n{"id":2,"na', "rows.jsonl", "line 2: the file ends in the middle of this row"),
+    "an array that was cut": ('[\n{"id":1},\n{"id":2},', "rows.json",
+                              "line 3: the file ends before the ] that closes its array: it is truncated"),
+    "a gzip file without bytes": ("", "rows.jsonl.gz", "the compressed file has no bytes: it is truncated"),
     "an object in a column of text": ('{"id":1,"name":{"a":1}}\n', "rows.jsonl",
                                       "is an object or list in JSON, but the column holds strings"),
     "a truth in a column of text": ('{"id":1,"name":true}\n', "rows.jsonl", "'true' is not a string in JSON"),
     "NaN in a column of text": ('{"id":1,"name":NaN}\n', "rows.jsonl", "'NaN' is not a string in JSON"),
     "the same key twice": ('{"id":1,"id":2}\n', "rows.jsonl", "a second value for the same column: 'id'"),
     "a hexadecimal number": ("id\n0x10\n", "rows.csv", "line 2: column 'id' (INT64): '0x10'"),
-    "UTF-32": ("id\n1\n".encode("utf-32"), "rows.csv", "line 1: the text is not UTF-16-LE; try: encoding="),
     "half of a UTF-16 character": ("id\n1\n2\n".encode("utf-16")[:-1], "rows.csv", "line 3: the text is not UTF-16-LE"),
     "two values of one column": ('{"id":1,"ID":2}\n', "rows.jsonl", "a second value for the same column: 'ID'"),
     "no key in JSON": ('{"name":"a"}\n', "rows.jsonl", "no object has no column 'id'"),
@@ -255,6 +255,34 @@ REFUSED: dict[str, tuple[str | bytes, str, str]] = {
 def test_wrong_or_ambiguous_input_is_reported(what: str, saved: Callable[..., Path]) -> None:
     content, name, words = REFUSED[what]
     assert words in refusal(saved(content, name))
+
+
+@pytest.mark.parametrize(("encoding", "line", "shown"), [
+    ("cp1252", 2, b"\xfc"), ("utf-16-le", 1, b"\0"), ("utf-16-be", 1, b"\0"), ("utf-32", 1, b"\xff\xfe"),
+    ("utf-32-le", 1, b"\0"), ("utf-32-be", 1, b"\0")])
+def test_another_encoding_is_refused_without_a_guess(encoding: str, line: int, shown: bytes,
+                                                     saved: Callable[..., Path]) -> None:
+    path = saved("id,name\n1,Müller\n".encode(encoding))
+    assert refusal(path) == (f"rows.csv line {line}: the text is not UTF-8: it has {shown!r}; try: save the file as "
+                             "UTF-8, or set the option encoding if the entire file has another encoding")
+    assert read(path, encoding=encoding) == [{"id": 1, "name": "Müller"}]
+
+
+@pytest.mark.parametrize("indent", [None, 1])
+def test_a_json_array_that_is_cut_anywhere_is_refused(indent: int | None, saved: Callable[..., Path]) -> None:
+    text = json.dumps([{"id": number, "name": "]"} for number in range(3)], indent=indent)
+    for size in range(1, len(text)):
+        assert "it is truncated" in refusal(saved(text[:size], "rows.json")), text[:size]
+
+
+@pytest.mark.parametrize(("text", "errors"), [
+    ('[{"id":1},{"id":', ["middle of this row"]), ('[{"id":1},{id:2}]', ["invalid JSON"]),
+    ('[{id:2},\n{"id":1},', ["invalid JSON", "closes its array"])])
+def test_an_array_is_called_truncated_once_and_only_if_it_is(text: str, errors: list[str],
+                                                             saved: Callable[..., Path]) -> None:
+    with open_rows(saved(text, "rows.json"), TABLE, options=ReadOptions(errors_max=5)) as rows:
+        assert rows_of(rows) == [{"id": 1}]
+        assert all(words in str(error) for words, error in zip(errors, rows.errors, strict=True))
 
 
 def test_the_option_that_an_error_suggests_resolves_it(saved: Callable[..., Path]) -> None:

@@ -1,5 +1,6 @@
 """Files above the first MiB: questions that later rows settle, encodings that later bytes tell, pipes, memory."""
 import contextlib
+import cProfile
 import gzip
 import os
 import threading
@@ -74,10 +75,17 @@ def test_dates_that_read_the_same_in_both_orders_decide_nothing(saved: Callable[
 def test_a_late_byte_of_another_encoding_names_the_option(saved: Callable[[str | bytes], Path]) -> None:
     path = saved(lines("plain letters", "Müller").encode("cp1252"))
     with open_rows(path, table(("v", kudu.string))) as rows, \
-            pytest.raises(RowFileError, match=r"rows\.csv line 100002: .* is not UTF-8.*the option encoding"):
+            pytest.raises(RowFileError, match=r"rows\.csv line 100002: the text is not UTF-8.*the option encoding"):
         values(rows)
     with open_rows(path, table(("v", kudu.string)), options=ReadOptions(encoding="cp1252")) as rows:
         assert values(rows)[-1] == "Müller"
+
+
+def test_an_array_whose_last_piece_has_no_row_is_truncated(tmp_path: Path) -> None:
+    path = tmp_path / "rows.json"
+    path.write_text('[{"id":1,"v":"x"},'.ljust(1 << 20))
+    with open_rows(path, table(("v", kudu.string))) as rows, pytest.raises(RowFileError, match="it is truncated"):
+        values(rows)
 
 
 def test_a_name_that_comes_late_in_json_is_a_column_of_all_rows(tmp_path: Path) -> None:
@@ -95,6 +103,27 @@ def test_inspection_ends_where_no_row_can_be_read(tmp_path: Path) -> None:
     path.write_text(f"{{'v': '{'x' * 10_000}'}}\n" * 200 + '{"unknown": 1}\n')
     with open_rows(path, table(("v", kudu.string))) as rows, pytest.raises(RowFileError, match="line 1: invalid JSON"):
         values(rows)
+
+
+@pytest.mark.parametrize(("ending", "row", "options"), [
+    ("csv", "{0},2026-01-02T03:04:05Z,1.5", {}), ("csv", '"{0}",2026-01-02', {"short_rows": True}),
+    ("csv", "{0},2026-01-02,1.5,", {}), ("csv", "{0},1/13/2026 {1}:{2:02} PM,", {"zone": "UTC"}),
+    ("csv", "{0},2026-01-02 03:04:05.{0}+00,", {}), ("csv", "{0},{0}000,", {"epoch": "ms"}),
+    ("jsonl", '{{"id": {0}, "v": "2026-01-02T03:04:05.{0}Z", "x": null}}', {}),
+    ("jsonl", '{{"id":{0},"v":176722560{0:07},"x":1.5}}', {})])
+def test_common_files_take_no_python_call_for_each_row(ending: str, row: str, options: dict[str, Any],
+                                                       tmp_path: Path) -> None:
+    def calls(count: int) -> int:
+        path = tmp_path / f"rows.{ending}"
+        path.write_text("id,v,x\n" * (ending == "csv")
+                        + "".join(row.format(number, number % 12 + 1, number % 59) + "\n" for number in range(count)))
+        schema = table(("v", kudu.unixtime_micros), ("x", kudu.double))
+        with cProfile.Profile() as profile, open_rows(path, schema, options=ReadOptions(**options)) as rows:
+            assert sum(map(len, rows.blocks())) == count
+        return sum(entry.callcount for entry in profile.getstats())
+
+    calls(1)        # It imports modules.
+    assert calls(4000) - calls(2000) < 500
 
 
 def test_packed_files_are_looked_at_and_read_from_their_start(tmp_path: Path) -> None:
