@@ -378,11 +378,14 @@ class RowBatch:
         """Take back what was added since mark()."""
     def mark(self) -> tuple[int, int, int]: ...
 
+def may_have_members(record: object) -> bool:
+    """Return False for a tuple or a dict in which no value can be the member of an enum."""
+
 def plain_cells(record: object, schema: Schema) -> Sequence[Any] | None:
     """Return the values of a tuple or a dict in column order, for RowBatch.add().
 
     Returns None for a record that needs a WriteOperation: another type, a tuple that is too long, a dict with a NaN or
-    with a key that names no column, or a record without its whole primary key.
+    with a key that names no column, or a record with the member of an enum or without its whole primary key.
     """
 
 UNSET: object

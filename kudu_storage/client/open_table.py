@@ -186,7 +186,7 @@ class OpenTable:
             altered = await cluster.catalog.alter_as_needed(self.info, partial(enum_records, classes=classes), deadline)
         except KuduNotAuthorized as error:
             current = await cluster.open_table(self.name, deadline, table_id=self.id)
-            error.advice = f"to record the members of the enums of {classes[0].__name__}, have a user who may alter " \
+            error.advice = f"to record the enum members of {classes[0].__name__}, have a user who may alter " \
                            f"the table write one, or {recording_advice(current.schema, classes)}"
             raise
         comments = {column.id: column.comment for column in altered.schema}

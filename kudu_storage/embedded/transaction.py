@@ -7,6 +7,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Final, NoReturn
 
 from kudu_storage._native.base import GuardedBlock, StepLock
+from kudu_storage._native.rows import may_have_members
 from kudu_storage.common.background.threads import start_thread
 from kudu_storage.embedded.backends.base import Staging, WritableTabletBackend
 from kudu_storage.errors import CalledWithin, InvalidArgument, TabletClosed, TransactionAborted, WrongType
@@ -110,7 +111,7 @@ class Transaction(GuardedBlock):
         with self._lock:
             staging = self._open()
             try:
-                if type(record) is not tuple:
+                if type(record) is not tuple or may_have_members(record):
                     schema = self._schema
                     given = record(schema) if callable(record) else record
                     record = (operation := WriteOperation(kind, schema, given, expect, self._backend.identity)).values

@@ -13,7 +13,7 @@
 `write_row()` below takes these steps for a single row, and `SoleLeader.write_and_wait()` has steps 4 to 6.
 The leader is a `SoleLeader`. In a guest of a shared tablet it is a `GuestLeader`, which has the owner do steps 4 to 6.
 Lists, statements, sessions, frames and transactions fill their own batches, and take the same steps 4 to 6.
-Before any of them stores an object whose enums the table has not recorded, `record_enums()` alters the table.
+Before any of them stores a member whose enum the table has not recorded, `record_enums()` alters the table.
 """
 from collections.abc import Sequence
 from typing import Any
@@ -49,7 +49,7 @@ def write_row(backend: TabletBackend, schema: Schema, kind: int, cells: Sequence
 
 
 def record_enums(backend: TabletBackend, classes: Sequence[type], timeout: Duration | None = None) -> None:
-    """Record the members of the classes' enums, before their objects are written (table/enum_records.py)."""
+    """Record the members of the classes' enums, before one is written (table/enum_records.py)."""
     if (writable := backend.writable) is None:      # It refuses the write.
         return
     with backend.limited(timeout):

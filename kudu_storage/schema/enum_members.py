@@ -18,15 +18,16 @@ import hashlib
 import json
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import make_dataclass
 from functools import lru_cache, reduce
 from itertools import chain, combinations, islice
 from operator import or_
-from typing import Any, Final
+from typing import Annotated, Any, Final
 
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.schema.columns import ColumnSchema
 from kudu_storage.schema.declarations import Enums, Member, recorded_in
-from kudu_storage.schema.field_types import Field, FieldType, fields_of, typed_dict_types, types_within
+from kudu_storage.schema.field_types import Field, FieldType, FormerName, fields_of, typed_dict_types, types_within
 
 _SUMS: Final = ""       # No enum has this name.
 _MODULUS: Final = 1 << 48
@@ -72,6 +73,12 @@ def _is_combination(member: enum.Enum) -> bool:
 @lru_cache(maxsize=512)
 def fields_with_enums(cls: Any) -> list[Field]:
     return [field for field in fields_of(cls) if members_within(field.type)]
+
+
+@lru_cache(maxsize=512)
+def holder_of(cls: Any, column: str) -> type:
+    """Return a class with this enum in this column. It stands for a dict or a tuple that has one of its members."""
+    return make_dataclass(cls.__name__, [("member_of_an_enum", Annotated[cls, FormerName(column)])])
 
 
 @lru_cache(maxsize=512)

@@ -7,8 +7,9 @@
 - A key is taken from any record that names all key columns. Otherwise the rules for sequences apply to the key columns.
 """
 import datetime
-from collections.abc import Hashable, Mapping, Sequence
+from collections.abc import Hashable, Iterable, Mapping, Sequence
 from decimal import Decimal
+from enum import Enum
 from functools import cache
 from types import NoneType
 from typing import Any, ClassVar, Final, Protocol
@@ -17,7 +18,7 @@ from kudu_storage.errors import InvalidArgument, WrongType
 from kudu_storage.schema.columns import ColumnList
 from kudu_storage.schema.origins import is_new_model, origin_of
 from kudu_storage.schema.plain_values import is_local_time_utc
-lazy from kudu_storage.schema import nested_fields, object_rows, write_back
+lazy from kudu_storage.schema import enum_members, nested_fields, object_rows, write_back
 lazy from kudu_storage.schema.row_codec import RowOp
 
 
@@ -60,10 +61,23 @@ def prepared(record: Any, kind: RowOp, schema: ColumnList, table: Hashable, expe
 
 
 def unrecorded_classes(record: Any, kind: RowOp, schema: ColumnList) -> tuple[type, ...]:
-    """Return the record's class if the table must record members of its enums before this write, or else nothing."""
-    has_fields = (cls := type(record)) not in (dict, tuple, list, NoneType) and (
-        is_object(record) or hasattr(cls, "_field_defaults"))
-    return (cls,) if has_fields and not object_rows.is_recorded(cls, schema) and not kind.is_delete else ()
+    """Return the classes of whose enums the table must record members before this write. Raises InvalidArgument."""
+    classes: list[type] = []
+    if type(record) not in (dict, tuple, list) and (is_object(record) or hasattr(type(record), "_field_defaults")):
+        classes = [type(record)]
+    elif isinstance(record, dict | frozendict | tuple | list) and not _SCALARS.issuperset(
+            map(type, record if isinstance(record, tuple | list) else record.values())):
+        classes = [enum_members.holder_of(type(value), column) for column, value in _cells_of(record, schema)
+                   if isinstance(value, Enum)]
+    return tuple(cls for cls in classes if not object_rows.is_recorded(cls, schema) and not kind.is_delete) \
+        if classes else ()
+
+
+def _cells_of(record: Mapping[Any, Any] | Sequence[Any], schema: ColumnList) -> Iterable[tuple[str, Any]]:
+    if isinstance(record, Sequence):
+        return zip(_names_of(record) or schema.names, record, strict=False)
+    by_position = dict(enumerate(schema.names))
+    return ((by_position.get(key, key), value) for key, value in record.items())
 
 
 @cache

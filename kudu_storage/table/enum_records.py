@@ -1,6 +1,6 @@
-"""What a table must record before it stores an object whose class has not opened it. Pure.
+"""What a table must record before it stores the member of an enum whose class has not opened it. Pure.
 
-- No object is written before its table records the members of its enums (schema/enum_members.py).
+- No object, dict or tuple is written before its table records the members of its enums (schema/enum_members.py).
 - An operation names the class that lacks a record, and the table is altered before its request is sent. For a session,
   that happens when the operation is created. A transaction cannot alter its table, and refuses it.
 """
@@ -33,5 +33,5 @@ def recording_advice(table: Schema, classes: Sequence[type]) -> str:
 def refusal_in_transaction(table: Schema, classes: Sequence[type]) -> InvalidArgument:
     name = classes[0].__name__
     return InvalidArgument(
-        f"the table has not recorded the members of the enums of {name}, which it cannot do within a transaction",
+        f"the table has not recorded the enum members of {name}, which it cannot do within a transaction",
         advice=f"write one {name} outside a transaction first, or {recording_advice(table, classes)}")

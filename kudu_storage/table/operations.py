@@ -6,7 +6,7 @@ from collections.abc import Hashable, Mapping, Sequence
 from functools import lru_cache
 from typing import Any, Final, Literal
 
-from kudu_storage._native.rows import UNSET
+from kudu_storage._native.rows import UNSET, may_have_members
 from kudu_storage.common.arguments import bounded
 from kudu_storage.errors import InvalidArgument, WrongType
 from kudu_storage.schema.origins import Changes
@@ -37,7 +37,7 @@ class WriteOperation:
         self.kind = int(kind)
         self._changes: Changes | None = None        # of an object that was read
         self._schema = schema
-        self._unrecorded: tuple[type, ...] = ()     # see enum_records.py
+        self._unrecorded = unrecorded_classes(record, kind, schema) if may_have_members(record) else ()
         self._condition: Condition | None = None if expect is None else expectation(schema, expect)
         if type(record) is tuple and len(record) == len(schema.columns):       # the usual case needs no further check
             self.values: list[Any] = list(record)
@@ -52,7 +52,6 @@ class WriteOperation:
                 values[position] = value
             return
         if record is not None and type(record) is not tuple:
-            self._unrecorded = unrecorded_classes(record, kind, schema)
             if _table is not None and type(record := prepared(record, kind, schema, _table, expect)) is Changes:
                 self._changes = record
             record = (type(record) is not list and pandas_row(record, schema)) or row_by_name(record, schema, kind)

@@ -30,6 +30,7 @@ from kudu_storage.errors import (
     WrongType,
 )
 from kudu_storage.schema.cell_rules import fitting_value
+from kudu_storage.schema.records import unrecorded_classes
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.conditions import EVERY_ROW, HOLD_MS_MAX, ExpectedRows, column_position, operations_at
@@ -183,6 +184,7 @@ class RowChange(Statement):
                                   advice=f"table[{schema.names[0]!r}].is_not_null(), if that is intended")
         super().__init__(table, schema, op, [predicate.column for predicate in self.predicates])
         self._timeout_s = timeout_s
+        self._unrecorded = unrecorded_classes(dict(values or {}), op, schema)
         keys = schema.primary_keys()
         self._keys = BlockFilter(self.read, self.read.project(keys), [])
         self._written = schema.project([*keys, *(() if self._values is None else self._values.schema.names)])
@@ -190,6 +192,7 @@ class RowChange(Statement):
     def write(self, blocks: Iterable[ColumnBlock]) -> Iterator[RowRequest]:
         """Yield the requests for the matching rows, each followed by its retries."""
         for request in self._attempt(blocks):
+            request.unrecorded = self._unrecorded
             yield request
             for changed in self.changed_rows(self._timeout_s):
                 matching = BlockFilter(self.read, self.read, [(column_position(self.read, one.column), one.kind,

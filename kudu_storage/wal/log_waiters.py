@@ -139,7 +139,7 @@ class LoopWaiters(Waiters):
         try:
             self.wake(binding)
         finally:        # KeyboardInterrupt and SystemExit leave a task's step, and the loop, which may run again.
-            if binding.fd >= 0:         # A nested loop may have ended it.
+            if binding.fd >= 0:         # A woken task may have closed the log.
                 with contextlib.suppress(BlockingIOError):
                     os.eventfd_read(binding.fd)
             with self._lock:

@@ -98,10 +98,28 @@ cdef inline bint _is_unfit(RowBatch batch, Cursor* rows, size_t cell_bytes_max, 
     return is_unfit or (key_bytes > key_bytes_max and head.data[0] in _INSERTS)
 
 
+cdef inline bint _may_be_member(value) noexcept:
+    return type(type(value)) is not type        # The class of an enum has a metaclass.
+
+
+cpdef bint may_have_members(record) except -1:
+    if type(record) is dict:
+        for value in (<dict> record).values():
+            if _may_be_member(value):
+                return True
+    elif type(record) is tuple:
+        for value in <tuple> record:
+            if _may_be_member(value):
+                return True
+    return type(record) is not dict and type(record) is not tuple
+
+
 cpdef plain_cells(record, schema):
     cdef tuple columns = tuple(schema.columns)
     cdef dict positions
     cdef Py_ssize_t i
+    if may_have_members(record):
+        return None
     if type(record) is dict:
         cells, positions = [_UNSET] * len(columns), schema._index
         for name, value in (<dict> record).items():
@@ -109,7 +127,7 @@ cpdef plain_cells(record, schema):
             if position is None or (type(value) is float and value != value):
                 return None
             (<list> cells)[<Py_ssize_t> position] = value
-    elif type(record) is tuple and len(record) <= len(columns):
+    elif len(record) <= len(columns):
         cells = record
     else:
         return None

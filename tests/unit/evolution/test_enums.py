@@ -276,6 +276,11 @@ def after_a_read(users, record):
     users.update(found)
 
 
+def by_a_statement(users, record):
+    users.insert((1, 1))
+    users.update_where(users["id"] == 1, {"role": record.role})
+
+
 WRITES = {
     "row": lambda users, record: users.insert(record),
     "list": lambda users, record: users.upsert_many([{"id": 1}, record]),
@@ -286,6 +291,13 @@ WRITES = {
     "session's own": lambda users, record: in_a_session(users, record, is_sessions_own=True),
     "atomic session": in_an_atomic_session,
     "update": after_a_read,
+    "dict": lambda users, record: users.insert(vars(record)),
+    "dict by position": lambda users, record: users.insert({0: record.id, 1: record.role}),
+    "plain tuple": lambda users, record: users.insert((record.id, record.role)),
+    "plain list": lambda users, record: users.insert([record.id, record.role]),
+    "dicts": lambda users, record: users.upsert_many([{"id": 1}, vars(record)]),
+    "dict in a session": lambda users, record: in_a_session(users, vars(record)),
+    "update_where": by_a_statement,
 }
 
 
@@ -298,7 +310,7 @@ def require_recorded(users):
 
 
 @pytest.mark.parametrize("write", WRITES.values(), ids=WRITES)
-def test_the_first_write_of_an_object_records_its_members(place, write):
+def test_the_first_write_of_a_member_records_its_enum(place, write):
     if place.is_kudu and write in (in_a_batch, in_an_atomic_session):
         pytest.skip("Kudu has no atomic batches")
     first = place.open(create=PLAIN)
@@ -323,7 +335,7 @@ def test_a_tablet_that_is_not_shared_records_them_too(tmp_path, write):
         require_recorded(users)
 
 
-@pytest.mark.parametrize("way", ["rows", "list", "batch"])
+@pytest.mark.parametrize("way", ["rows", "list", "dict", "update_where", "batch"])
 def test_a_write_of_asyncio_records_the_members_in_its_turn(place, cluster_client, way):
     async def write(users):
         record = User(1, Role.ADMIN)
@@ -333,6 +345,11 @@ def test_a_write_of_asyncio_records_the_members_in_its_turn(place, cluster_clien
             await asyncio.gather(*writes)
         elif way == "list":
             await users.insert_many([User(1, Role.GUEST)])
+        elif way == "dict":
+            await asyncio.gather(users.insert({"id": 1}), users.update({"id": 1, "role": Role.GUEST}))
+        elif way == "update_where":
+            await users.insert({"id": 1})
+            await users.update_where(users["id"] == 1, {"role": Role.GUEST})
         else:
             async with users.atomic_batch() as batch:
                 batch.insert(User(1, Role.GUEST))
@@ -354,9 +371,9 @@ def test_a_write_of_asyncio_records_the_members_in_its_turn(place, cluster_clien
     require_recorded(place.open())
 
 
-@pytest.mark.parametrize("way", ["blocking", "operation", "asyncio"])
+@pytest.mark.parametrize("way", ["blocking", "operation", "asyncio", "tuple"])
 @pytest.mark.parametrize("remedy", ["write", "alter"])
-def test_a_transaction_refuses_an_object_until_its_members_are_recorded_as_advised(tmp_path, way, remedy):
+def test_a_transaction_refuses_a_member_until_its_enum_is_recorded_as_advised(tmp_path, way, remedy):
     async def write_async():
         async with AsyncTablet(users).transaction() as transaction:
             (found := await transaction.get_object(User, 1)).role = Role.GUEST
@@ -366,12 +383,12 @@ def test_a_transaction_refuses_an_object_until_its_members_are_recorded_as_advis
         if way == "asyncio":
             return asyncio.run(write_async())
         with users.transaction() as transaction:
-            record = User(1, Role.GUEST)
-            return transaction.upsert(record) if way == "blocking" else transaction.apply(users.new_upsert(record))
+            record = (1, Role.GUEST) if way == "tuple" else User(1, Role.GUEST)
+            return transaction.apply(users.new_upsert(record)) if way == "operation" else transaction.upsert(record)
 
     with contextlib.ExitStack() as stack:
         (users := (place := SharedPlace(tmp_path, stack)).open(create=PLAIN)).insert((1, 1))
-        with pytest.raises(InvalidArgument, match="write one User outside a transaction first") as refused:
+        with pytest.raises(InvalidArgument, match=r"write one (User|Role) outside a transaction first") as refused:
             write()
         assert users.to_rows() == [(1, 1)]
         users.insert(User(2, Role.ADMIN)) if remedy == "write" else place.alter_as_advised(refused.value)
