@@ -76,6 +76,13 @@ class InvalidArgument(KuduStorageError, ValueError):
     fault: ClassVar[Fault] = "caller"
 
 
+class DirectoryOutdated(InvalidArgument):
+    """A directory may not write under its archive's name, because another has gone on there or it is another service's.
+    """
+
+    kind = "directory_outdated"
+
+
 class WrongType(InvalidArgument, TypeError):
     """An argument has the wrong type."""
 

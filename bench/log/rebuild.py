@@ -76,7 +76,7 @@ def main() -> None:
     with tempfile.TemporaryDirectory(dir=given.dir) as name:
         directory = Path(name)
         checksum = load(directory, given.rows)
-        [segments] = map(str, (directory / "archive").iterdir())
+        [segments] = map(str, (directory / "archive").glob("[0-9a-f]*"))
         commands = {
             "segments alone, --rebuild": (given.baseline, [segments, "--rebuild", "out"]),
             "segments alone, report only": (given.baseline, [segments]),

@@ -27,7 +27,7 @@ main(sys.argv[1:])
 def fill(count: int) -> None:
     with Log.open("log", create=True, archive="safe") as log:
         log.append(b"first").wait()
-    [timeline] = Path("safe").iterdir()
+    [timeline] = Path("safe").glob("[0-9a-f]*")
     archive.backup("log", "safe")
     with Log.open("log", segment_size=_SEGMENT_BYTES, compression="none") as log:
         log.reset_archive()

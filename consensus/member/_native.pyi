@@ -16,7 +16,7 @@ from consensus.transport._native import FastPathEntry, FastPathWire
 from kudu_storage._native.base import HybridClock, TimerWheel
 from kudu_storage._native.wal import Append, LogWriter, Operation
 from kudu_storage.errors import KuduStorageError
-from kudu_storage.wal.log import Log
+from kudu_storage.wal.log import BaseLog
 from kudu_storage.wal.log_batches import NativeRun
 
 # -- _log_port.pyx -----------------------------------------------------------------------------------------------------
@@ -58,7 +58,7 @@ def applicable_in(part: Any, first: int, last: int) -> Applicable | None:
 class ReplicaLogBase:
     """The per-batch part of a ReplicaLog. Its creator sets `events` before the first append."""
 
-    log: Log
+    log: BaseLog
     events: Events
     _writer: LogWriter
     _loop: AbstractEventLoop
@@ -66,7 +66,7 @@ class ReplicaLogBase:
     _pending: list[Pending]
     _commit_timer: TimerHandle | None
     _fd: int
-    def __init__(self, log: Log, loop: AbstractEventLoop, marks: LogMarks) -> None: ...
+    def __init__(self, log: BaseLog, loop: AbstractEventLoop, marks: LogMarks) -> None: ...
     def append(self, batch: int, runs: Sequence[Run], payload: Payload | None, timestamp: int) -> Future[None] | None:
         """Append a batch. If the log's queue is full, append nothing and return a future that says when to retry."""
     def append_payloads(self, run: Run, payloads: list[bytes], timestamp: int) -> Append: ...

@@ -28,7 +28,7 @@ from kudu_storage._native.wal import Append, look
 from kudu_storage.common.background.blocking import in_thread
 from kudu_storage.common.protos import pb
 from kudu_storage.errors import InvalidArgument, KuduStorageError
-from kudu_storage.wal.log import Log
+from kudu_storage.wal.log import BaseLog
 from kudu_storage.wal.log_batches import RUN_BYTES, RUN_LAST, NativeRun, entry_bytes, payload_count_max
 
 _KINDS: Final = {int(kind): kind for kind in Kind}
@@ -49,7 +49,7 @@ class Events(NamedTuple):
 class ReplicaLog(ReplicaLogBase):
     """A replica's log. `encode_config` and `decode_config` convert a config to and from a ChangeConfigRecordPB."""
 
-    def __init__(self, log: Log, loop: AbstractEventLoop, marks: LogMarks,
+    def __init__(self, log: BaseLog, loop: AbstractEventLoop, marks: LogMarks,
                  encode_config: Callable[[Config], bytes], decode_config: Callable[[bytes, int], Config]) -> None:
         super().__init__(log, loop, marks)
         log.writer.follows_tokens = True    # the core learns of each loss through Events.dropped

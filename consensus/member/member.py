@@ -29,7 +29,7 @@ from consensus.raft.timing import Timing
 from consensus.transport.configs import config_record, record_config
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import Aborted, NotLeader, ReplicaClosed
-from kudu_storage.wal.log import Log
+from kudu_storage.wal.log import BaseLog
 
 PAYLOAD_BYTES_MAX: Final = 16 << 20
 # Consecutive proposals of up to this many bytes form one batch, which is appended or rejected as a whole.
@@ -60,7 +60,7 @@ class Member(MemberBase):
         stamp: turns the arguments of propose() into timestamped operations.
     """
 
-    def __init__(self, name: str, tablet_id: str, *, log: Log, metadata: MetadataFile, recovered: Recovered,
+    def __init__(self, name: str, tablet_id: str, *, log: BaseLog, metadata: MetadataFile, recovered: Recovered,
                  timing: Timing, clock: Clock, random: Random, transport: Network,
                  make_machine: Callable[[ReplicaLog], StateMachine], owner: Owner, stamp: Stamp = opaque,
                  payload_bytes_max: int = PAYLOAD_BYTES_MAX) -> None:

@@ -7,12 +7,12 @@ from consensus.transport.configs import record_config
 from consensus.transport.names import Names
 from kudu_storage.common.opid import MINIMUM_OPID, OpId
 from kudu_storage.errors import CorruptionError
-from kudu_storage.wal.log import Log
+from kudu_storage.wal.log import BaseLog
 from kudu_storage.wal.log_scan import LogScan
 from kudu_storage.wal.loss_record import read_losses
 
 
-def recovered_from(metadata: MetadataFile, applied: OpId, scan: LogScan, log: Log, names: Names,
+def recovered_from(metadata: MetadataFile, applied: OpId, scan: LogScan, log: BaseLog, names: Names,
                    lost: OpId = MINIMUM_OPID) -> Recovered:
     """`applied` is the last operation that the state machine has stored, or MINIMUM_OPID. Raises CorruptionError."""
     last = log.last

@@ -68,7 +68,7 @@ from kudu_storage.errors import (
 )
 from kudu_storage.fs.files import kinds
 from kudu_storage.fs.files.key_providers import KeyProvider
-from kudu_storage.wal.log import Log
+from kudu_storage.wal.log import BaseLog
 
 # A transfer without a timeout fails after this many election timeouts.
 GIVEN_UP_AFTER: Final = 10
@@ -87,7 +87,7 @@ class ReplicaCalls(ReplicaBase):
     _peers: Mapping[str, str]
     _timing: Timing
     _member: Member | None              # of the log that is open, or was last
-    _log: Log
+    _log: BaseLog
     _transport: Network
     _members: Membership
     _failures: PeerFailures

@@ -34,7 +34,7 @@ from kudu_storage.fs.files.verdict import ReplicaFiles, State, Way, judge_replic
 from kudu_storage.fs.instance import Instance, read_instance, write_instance
 from kudu_storage.fs.set_aside import copy_aside
 from kudu_storage.wal.fill.torn_tail import keep_torn_tail
-from kudu_storage.wal.log import Log
+from kudu_storage.wal.log import BaseLog
 from kudu_storage.wal.log_directory import LogDirectory
 from kudu_storage.wal.log_scan import LogScan, scan_log
 from kudu_storage.wal.loss_record import read_losses, record_losses
@@ -48,7 +48,7 @@ _log = logging.getLogger(__name__)
 class Found(NamedTuple):
     """The open files of a recovered replica."""
 
-    log: Log
+    log: BaseLog
     metadata: MetadataFile
     snapshot: StateSnapshot | None
     recovered: Recovered
@@ -77,7 +77,7 @@ def first_config(me: str, peers: Mapping[str, str], join: bool) -> Config:
 
 
 def open_replica(directory: str, me: str, tablet_id: str, first: Config, names: Names, disk: Disk,
-                 open_log: Callable[[str, OpId], Log], provider: KeyProvider | None = None, *,
+                 open_log: Callable[[str, OpId], BaseLog], provider: KeyProvider | None = None, *,
                  repairs: bool = False, is_synced: bool = True, accept_loss: bool = False) -> Found:
     """Open or create a replica's files. Raises CorruptionError, LogLocked, InvalidArgument or DiskError."""
     make_directory(directory, disk)
@@ -165,7 +165,7 @@ def _blamed_on(path: str) -> Iterator[None]:
         raise
 
 
-def _bytes_after(log: Log, index: int) -> int:
+def _bytes_after(log: BaseLog, index: int) -> int:
     """Estimate the size of the operations after `index`, as if those of a segment all had the same size."""
     return sum(one.bytes * (one.last_index - max(index, one.first_index - 1)) // (one.last_index - one.first_index + 1)
                for one in log.segments()

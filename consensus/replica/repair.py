@@ -35,7 +35,8 @@ from kudu_storage.fs.files.presence import exists
 from kudu_storage.fs.files.verdict import Losses, ReplicaFiles, State, Way, judge_replica
 from kudu_storage.fs.set_aside import set_aside
 from kudu_storage.wal.fill.acknowledged import last_acknowledged
-from kudu_storage.wal.log import Log
+from kudu_storage.wal.log import BaseLog
+from kudu_storage.wal.log.opening import open_read_only
 from kudu_storage.wal.log_directory import LogDirectory
 from kudu_storage.wal.log_scan import scan_log
 from kudu_storage.wal.loss_record import read_losses, record_losses
@@ -165,7 +166,7 @@ class Repair:
         Raises InvalidArgument if that would discard an operation of the state machine.
         """
         with self._locked():
-            with Log.open(self._path(LOG), read_only=True) as log:
+            with open_read_only(BaseLog, self._path(LOG)) as log:
                 if log.first_index > 1 or any(entry.is_user for entry in log.read()):
                     raise InvalidArgument("this member has founded a group alone and has accepted operations, but it "
                                           "is also a member of another group", advice=_CHOOSE)
@@ -250,6 +251,6 @@ def _by_signal(signal: str) -> str:
     return f"run {shell_command('touch', signal)} and start it again"
 
 
-def is_retained(log: Log, error: CorruptionError) -> bool:
+def is_retained(log: BaseLog, error: CorruptionError) -> bool:
     """Return whether the segment that the error names is still a part of the log."""
     return sequence_of_name(error.path or "") in log._backend.writable().closed_sequences()[0]

@@ -97,7 +97,8 @@ from kudu_storage.fs.files import kinds
 from kudu_storage.fs.files.key_providers import provider_of
 from kudu_storage.fs.set_aside import COPIES_MAX, copies_set_aside, remove_surplus_copies, set_aside
 from kudu_storage.rpc.certificate_files import Tls, check_tls, server_options
-from kudu_storage.wal.log import Log
+from kudu_storage.wal.log import BaseLog
+from kudu_storage.wal.log.opening import open_log
 from kudu_storage.wal.loss_record import read_losses, record_losses
 from kudu_storage.wal.options import check_scrub
 lazy from consensus.replica.scrub import scrub_replica
@@ -116,7 +117,7 @@ class RaftReplica(ReplicaCalls):
     _started: asyncio.Future[None]          # done when it has ended
     _transport: Network
     _repair: Repair
-    _log: Log                               # these once its files are open
+    _log: BaseLog                               # these once its files are open
     _applier: MachineApplier
     _requests: RequestTable
     _capture: Capture
@@ -372,8 +373,8 @@ class RaftReplica(ReplicaCalls):
                           lambda error: replica._loop.call_soon_threadsafe(replica._found_corruption, error))
         return found
 
-    def _open_log(self, path: str, begin: OpId) -> Log:
-        return Log.open(path, begin=begin, **self._log_options)
+    def _open_log(self, path: str, begin: OpId) -> BaseLog:
+        return open_log(path, begin=begin, **self._log_options)
 
     async def _restore(self, found: Found) -> None:
         self._log, self._metadata, self._lacks_unsynced = found.log, found.metadata, found.lacks_unsynced

@@ -9,14 +9,14 @@ from kudu_storage.errors import KuduStorageError
 from kudu_storage.fs import Disk
 from kudu_storage.fs.consensus_metadata import read_consensus_metadata
 from kudu_storage.fs.files import kinds
-from kudu_storage.wal.log import Log
+from kudu_storage.wal.log import BaseLog
 from kudu_storage.wal.scrub.items import Item, file_identity, file_item
 from kudu_storage.wal.scrub.reader import DiskReader
 from kudu_storage.wal.scrub.store_scrub import start_scrub
 from kudu_storage.wal.scrub_options import ScrubOptions
 
 
-def scrub_replica(replica: ReplicaCalls, log: Log, options: ScrubOptions,
+def scrub_replica(replica: ReplicaCalls, log: BaseLog, options: ScrubOptions,
                   on_corruption: Callable[[KuduStorageError], object]) -> None:
     """Scrub the replica until this log is closed. The log is closed if this fails. `replica` is a weak proxy."""
     metadata = file_item("consensus metadata", kinds.CONSENSUS_METADATA.path(replica.folder, replica.tablet_id),

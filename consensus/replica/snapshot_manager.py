@@ -23,7 +23,7 @@ from kudu_storage.common.opid import OpId
 from kudu_storage.errors import ReplicaClosed
 from kudu_storage.fs import Disk
 from kudu_storage.wal.anchors import Anchor
-from kudu_storage.wal.log import Log
+from kudu_storage.wal.log import BaseLog
 
 _log = logging.getLogger(__name__)
 
@@ -64,7 +64,7 @@ class SnapshotManager:
         self._file_lock = asyncio.Lock()            # held while the snapshot file is replaced or pinned
         self._removals: set[asyncio.Future[None]] = set()
 
-    def use(self, log: Log, loop: AbstractEventLoop, snapshot: StateSnapshot | None, first_index: int,
+    def use(self, log: BaseLog, loop: AbstractEventLoop, snapshot: StateSnapshot | None, first_index: int,
             logged_bytes: int = 0) -> None:
         """Start using a newly opened log and its snapshot, after which earlier runs have added `logged_bytes`."""
         self._log = log

@@ -26,7 +26,8 @@ from kudu_storage.fs.files.server_keys import unlock
 from kudu_storage.fs.files.verdict import Way
 from kudu_storage.fs.instance import read_instance
 from kudu_storage.wal.fill.torn_tail import torn_tail
-from kudu_storage.wal.log import Log
+from kudu_storage.wal.log import BaseLog
+from kudu_storage.wal.log.opening import open_log, open_read_only
 from kudu_storage.wal.loss_record import read_losses
 from kudu_storage.wal.reader import list_segments
 
@@ -58,7 +59,7 @@ class Survivor:
         self.last = MINIMUM_OPID if snapshot is None else snapshot.last
         self.last_timestamp: int | None = None      # A snapshot has none.
         if is_dir(wal) and list_segments(wal):
-            with Log.open(wal, read_only=True) as log:
+            with open_read_only(BaseLog, wal) as log:
                 check_log_start(log.first_index, snapshot_path(directory, self.tablet_id))
                 for _ in log.read():        # A dry run must find the corruption that would fail the recovery.
                     pass
@@ -107,8 +108,8 @@ class Survivor:
                 return error
         return None
 
-    def _open_log(self, path: str, begin: OpId) -> Log:
+    def _open_log(self, path: str, begin: OpId) -> BaseLog:
         try:
-            return Log.open(path, create=True, begin=begin, tablet_id=self.tablet_id)
+            return open_log(path, create=True, begin=begin, tablet_id=self.tablet_id)
         except LogLocked:
             raise LogLocked(f"member {self.name} is running", path=self._directory, advice="stop the member") from None

@@ -35,7 +35,7 @@ from kudu_storage.schema.row_codec import CELL_BYTES_DEFAULT_MAX
 from kudu_storage.table.conditions import store_version_column_id
 from kudu_storage.tablet.bootstrap.log_replay import replay_files
 from kudu_storage.tablet.replica.copy.held_files import StoppedReplica
-from kudu_storage.wal.log import Log
+from kudu_storage.wal.log.opening import open_log
 from kudu_storage.wal.log_scan import scan_log
 
 _EMPTY: Final = "the specified fs directories must be empty"
@@ -147,7 +147,7 @@ def _check_size(kind: Entry, size_bytes: int) -> None:
 def _append(roots: ServerRoots, requests: Sequence[pb.WriteRequestPB]) -> None:
     """Begin a term as the catalog's only voter, and durably log the writes in it."""
     cmeta_path = roots.metadata_root / CONSENSUS_META / MASTERS_TABLET
-    with Log.open(roots.wal_root / WALS / MASTERS_TABLET, create=True, tablet_id=MASTERS_TABLET,
+    with open_log(roots.wal_root / WALS / MASTERS_TABLET, create=True, tablet_id=MASTERS_TABLET,
                   schema=from_message(new_superblock()).schema) as log:
         cmeta = read_consensus_metadata(cmeta_path).message
         cmeta.current_term, cmeta.voted_for = max(cmeta.current_term, log.last.term) + 1, server_instance(roots).uuid

@@ -17,7 +17,6 @@ from kudu_storage.common.disk_errors import disk_errors
 from kudu_storage.common.hybrid_time import AHEAD_US_MAX, from_micros, now, to_datetime
 from kudu_storage.common.protos import pb
 from kudu_storage.common.shell import command
-from kudu_storage.embedded.backends.openable import openable_superblock
 from kudu_storage.embedded.tablet import Tablet
 from kudu_storage.errors import InvalidArgument, NotFound, Unsupported
 from kudu_storage.fs import Disk
@@ -42,6 +41,7 @@ from kudu_storage.fs.roots import ServerRoots, server_roots
 from kudu_storage.fs.superblock import Superblock, read_superblock
 from kudu_storage.schema.row_codec import CELL_BYTES_DEFAULT_MAX
 from kudu_storage.schema.rules import check_table_name
+from kudu_storage.tablet.backends.openable import openable_superblock
 from kudu_storage.tablet.replica.lifecycle.read_times import ReadTimes
 from kudu_storage.wal.archive_record import read_record
 from kudu_storage.wal.consumer_positions import consumer_names

@@ -14,7 +14,7 @@ from kudu_storage.tablet.replica.replicated.log_retention import PEERS_OWNER, RE
 from kudu_storage.tablet.replica.replicated.store import ReplicaStore
 from kudu_storage.tablet.stores.rows import IN_FLIGHT_OWNER
 from kudu_storage.wal.anchors import AnchorInfo
-from kudu_storage.wal.log import Log
+from kudu_storage.wal.log import BaseLog
 from kudu_storage.wal.retention import SegmentFacts
 
 REASONS_MAX: Final = 20     # of a segment; each delta store may be one
@@ -65,7 +65,7 @@ def _release(anchor: AnchorInfo, seen: ReplicaView) -> str:
     return "the leader reporting that all replicas have caught up, or --log_max_segments_to_retain"
 
 
-def segment_rows(log: Log) -> list[Row]:
+def segment_rows(log: BaseLog) -> list[Row]:
     segments = log.segments()       # before the plan, so that each of them is in that or gone
     kept = {segment.sequence: segment.reasons for segment in log.gc_plan().keep}
     rows = []

@@ -24,7 +24,7 @@ def with_archive(options: TabletOptions, archive: ArchiveOptions | None, server_
     """Let the replicas archive into the server's own directory: their segments differ from those of their peers."""
     if archive is None:
         return options
-    return replace(options, log={**options.log, **archive.subdirectory(server_uuid).arguments})
+    return replace(options, log={**options.log, "archive": archive.subdirectory(server_uuid)})
 
 
 def archive_failures(manager: TabletManager) -> list[str]:

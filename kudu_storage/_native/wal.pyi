@@ -397,6 +397,8 @@ class LogAppender:
 class LogWriter:
     """The single writer of a log directory."""
 
+    admit: Callable[[], None] | None
+    is_admitted: bool
     directory_lock: object
     follows_tokens: bool
     waiter_factory: Callable[[LogWriter], None] | None
@@ -664,7 +666,8 @@ class SharedWriter(LogWriter):
     once the log is recovered.
     """
 
-    def share(self, page: SharedPage, lock_fd: int, participant_count_offset: int, participant_number: int) -> None:
+    def share(self, page: SharedPage, lock_fd: int, participant_count_offset: int, participant_number: int,
+              admitted_offset: int) -> None:
         """Append at the page's tail. `lock_fd` is a descriptor of the lock file that nothing else uses."""
     def adopt(self, generation: int, header_after: bytes, codec: int, segment_bytes: int, writer_id: int) -> None:
         """Take over the settings of a generation of the tail, and go on writing."""

@@ -27,7 +27,7 @@ lazy from kudu_storage.archive import expire as run_expire
 lazy from kudu_storage.archive import restore as run_restore
 lazy from kudu_storage.common.shell import command
 lazy from kudu_storage.fs.object_stores.paths import address_of, for_commands
-lazy from kudu_storage.replay.rebuilding import RebuildProgress
+lazy from kudu_storage.recovery.rebuilds.rebuilding import RebuildProgress
 
 _QUIET = click.option("--quiet", is_flag=True, help="Print only errors and warnings.")
 _BRANCH = click.option("--branch", metavar="ID", help="Branch to use instead of the current one, as `list` shows it.")
@@ -46,7 +46,9 @@ def archive() -> None:
 @archive.command()
 @click.argument("directory", metavar="DIR", type=click.Path(exists=True, file_okay=False))
 @click.argument("location")
-@click.option("--name", help="Name of the backups. Default: the last part of DIR.")
+@click.option("--name", help="Name of the backups. Default: the one that DIR was given, or its last part.")
+@click.option("--take-over", "--take_over", is_flag=True,
+              help="Make DIR the service of that name, although it does not continue it.")
 @click.option("--fs_data_dirs", "--fs-data-dirs", default="", metavar="DIRS",
               help="Comma-separated data directories. Default: DIR.")
 @click.option("--fs_metadata_dir", "--fs-metadata-dir", default="", metavar="DIR",
@@ -54,7 +56,7 @@ def archive() -> None:
 @_SCRATCH
 @_QUIET
 @with_keys
-def backup(directory: str, location: str, name: str | None, fs_data_dirs: str, fs_metadata_dir: str,
+def backup(directory: str, location: str, name: str | None, take_over: bool, fs_data_dirs: str, fs_metadata_dir: str,
            scratch_dir: str | None, quiet: bool) -> None:
     """Add a backup of the log or the tablets in DIR, while they are written.
 
@@ -62,7 +64,8 @@ def backup(directory: str, location: str, name: str | None, fs_data_dirs: str, f
     """
     with contextlib.closing(BackupLine(quiet=quiet)) as line:
         report = run_backup(directory, location, name=name, key=given_provider(), fs_data_dirs=fs_data_dirs,
-                            fs_metadata_dir=fs_metadata_dir, scratch_dir=scratch_dir, progress=line)
+                            fs_metadata_dir=fs_metadata_dir, scratch_dir=scratch_dir, progress=line,
+                            take_over=take_over)
     _complain(report.name, warnings=report.warnings)
     if not quiet:
         _say(f"{report.name}: stored and verified backup {report.backup.id}: {size_text(report.backup.size_bytes)}, "
@@ -89,7 +92,7 @@ def list_(location: str, name: str | None, report: str, old_keys: list[bytes]) -
 def _lines_of(branch: BranchInfo) -> Iterator[str]:
     yield f"{branch.name}: branch {branch.branch}, {branch.state}{f', in {branch.place}' if branch.place else ''}"
     if branch.state == "forked":
-        yield "  problem: other directories use this name too; name the real one with `kudu-storage archive choose`"
+        yield "  problem: it has writes that the service may lack; name the real one with `kudu-storage archive choose`"
     yield from (f"  problem: {problem}" for problem in branch.problems)
     yield from [f"  {kind} {one.id}: {size_text(one.size_bytes)}, {size_text(one.new_bytes)} new"
                 for kind, backups in (("automatic backup", branch.automatic_backups), ("backup", branch.backups))
@@ -175,10 +178,10 @@ def expire(location: str, name: str | None, keep: int | None, keep_within: float
 @_BRANCH
 @click.option("--surviving", type=click.Path(exists=True, file_okay=False),
               help="The directory that was backed up, for the segments that it has not archived. Default: that "
-                   "directory, if it is still at its path on this host.")
+                   "directory, if it is still at its path.")
 @click.option("--repository-only", "--repository_only", is_flag=True, help="Do not read a surviving directory.")
 @click.option("--take-over", "--take_over", is_flag=True,
-              help="Record that OUT is the real service from now on, although it has another host or path.")
+              help="Let OUT become the service with its first write or backup, although it has another path.")
 @click.option("--allow-short-log", "--allow_short_log", is_flag=True,
               help="Accept a log that ends before --at, as a quiet one does, and an archive whose end is missing. "
                    "It implies --accept-loss.")
@@ -214,7 +217,7 @@ def restore(location: str, name: str, out: str | None, at: GivenTime | None, tab
         for note in (note for result in report.results for note in result.notes):
             _say(f"  {note}")
         if take_over:
-            _say("It is the service once it is opened with the archive, or backed up.")
+            _say("It is the service once it is written with the archive, or backed up.")
 
 
 @archive.command()
@@ -223,7 +226,7 @@ def restore(location: str, name: str, out: str | None, at: GivenTime | None, tab
 @with_old_keys
 @with_keys
 def choose(location: str, branch: str, old_keys: list[bytes]) -> None:
-    """Record which BRANCH of a fork is the real service.
+    """Record which BRANCH is the real service.
 
     BRANCH is an id that `list` or an error shows. Nothing is deleted until the other branches expire.
     """

@@ -8,8 +8,8 @@ from kudu_storage.cli.keys import given_provider, with_keys
 from kudu_storage.cli.progress import StatusLine
 from kudu_storage.common.limits import MIB
 lazy from kudu_storage.common.backup_results import BackupProgress
-lazy from kudu_storage.embedded.backup.directory import back_up
 lazy from kudu_storage.fs.roots import server_roots
+lazy from kudu_storage.recovery.backup.directory import back_up
 
 
 @click.command(cls=FlagCommand)

@@ -30,7 +30,7 @@ lazy from kudu_storage.fs.file_system import all_roots, check_file_system, forma
 lazy from kudu_storage.fs.files.key_providers import DefaultProvider
 lazy from kudu_storage.fs.files.layout import WALS
 lazy from kudu_storage.fs.tenancy import open_tenant
-lazy from kudu_storage.replay.flush_evidence import outdated_superblocks
+lazy from kudu_storage.recovery.rebuilds.flush_evidence import outdated_superblocks
 lazy from kudu_storage.tablet.cfile.block_source import BlockSource, open_column_file
 lazy from kudu_storage.tablet.cfile.dump import header_and_footer, value_texts
 lazy from kudu_storage.tablet.replica import key_rotation as rotation

@@ -6,13 +6,13 @@ import click
 
 from kudu_storage.cli.flags import FlagCommand
 from kudu_storage.cli.keys import given_provider, with_keys
-lazy from kudu_storage.archive.repairing import StoredBackups
-lazy from kudu_storage.embedded.repair.api import run_repair
-lazy from kudu_storage.embedded.repair.request import Request
 lazy from kudu_storage.errors import MissingKey
 lazy from kudu_storage.fs.files.key_providers import provider_of
 lazy from kudu_storage.fs.roots import server_roots
 lazy from kudu_storage.keys import read_key_file
+lazy from kudu_storage.recovery.repair.api import run_repair
+lazy from kudu_storage.recovery.repair.request import Request
+lazy from kudu_storage.recovery.repairing import StoredBackups
 lazy from kudu_storage.wal.tools.repair_steps import Keep, Step
 
 

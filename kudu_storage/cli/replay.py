@@ -1,4 +1,4 @@
-"""`kudu-storage replay`: rebuild rows from log segments. Parses options and prints; the work is in replay/."""
+"""`kudu-storage replay`: rebuild rows from log segments. Parses options and prints; the work is in recovery/."""
 import json
 import sys
 from contextlib import ExitStack, closing
@@ -16,12 +16,13 @@ from kudu_storage.cli.row_files import FORMATS, RowFile, row_file, with_csv_opti
 from kudu_storage.errors import CorruptionError, InvalidArgument, KuduStorageError
 from kudu_storage.fs.files.layout import TabletFiles
 from kudu_storage.fs.superblock import read_superblock
-from kudu_storage.replay.places import chosen_tablets, data_roots_in
+from kudu_storage.recovery.rebuilds.places import chosen_tablets, data_roots_in
 from kudu_storage.tablet.bootstrap.log_replay import Replay, ReplayOptions, run_replay
 lazy from kudu_storage.fs.blocks import BlockManager, open_block_manager
 lazy from kudu_storage.keys import read_key_file, readable_with
-lazy from kudu_storage.replay.output_directory import SourcePermissions
-lazy from kudu_storage.replay.rebuilding import Rebuilding, RebuildProgress, other_logs_note, require_keys
+lazy from kudu_storage.recovery.rebuilds.output_directory import SourcePermissions
+lazy from kudu_storage.recovery.rebuilds.rebuilding import Rebuilding, RebuildProgress, other_logs_note, require_keys
+lazy from kudu_storage.recovery.repository.replaying import open_archive
 lazy from kudu_storage.tablet.bootstrap.replayed_tablet import merged_scan
 lazy from kudu_storage.wal.archive.history.continuation import Archive
 
@@ -138,8 +139,7 @@ def replay(directory: Path, tablet: str | None, given_time: GivenTime | None, fs
         if rows is not None:
             _one_table(tablets)
         if archive is not None:
-            open_archive = Archive if run.rebuilding is None else run.rebuilding.open_archive
-            run.archive = stack.enter_context(open_archive(archive, branches=branches))
+            run.archive = stack.enter_context(open_archive(archive, run.rebuilding, branches=branches))
             run.archive.check_arguments(files.log_dir or files.wal_dir for files in tablets)
         run.blocks = None if log_only else _blocks(fs_data_dirs, tablets)
         results = run.all(tablets, are_all=tablet is None)

@@ -21,14 +21,14 @@ from kudu_storage.cli.keys import require_log_key, with_file_keys, with_old_keys
 from kudu_storage.cli.row_files import row_file, with_csv_options, with_strings_as_binary
 from kudu_storage.cli.units import FractionalSeconds
 lazy from kudu_storage._native.wal import parse_batch
-lazy from kudu_storage.archive.repairing import StoredBackups
 lazy from kudu_storage.fs import Disk
 lazy from kudu_storage.fs.files import kinds
 lazy from kudu_storage.fs.files.layout import WALS
 lazy from kudu_storage.fs.files.presence import is_dir
 lazy from kudu_storage.fs.object_stores.paths import address_prefix
 lazy from kudu_storage.keys import read_key_file, readable_with
-lazy from kudu_storage.replay import flush_evidence
+lazy from kudu_storage.recovery.rebuilds import flush_evidence
+lazy from kudu_storage.recovery.repairing import StoredBackups
 lazy from kudu_storage.wal.archive.history.download import downloaded
 lazy from kudu_storage.wal.archive_record import forget_archive, read_record
 lazy from kudu_storage.wal.missing_log import is_log, no_log

@@ -2,11 +2,11 @@
 from collections.abc import Sequence
 from typing import Any, Protocol
 
-lazy from kudu_storage.embedded.backends.base import TabletBackend
 lazy from kudu_storage.schema.schema import Schema
 lazy from kudu_storage.table.methods import OnError
 lazy from kudu_storage.table.outcomes import WriteReport
 lazy from kudu_storage.table.predicates import Column, Predicates
+lazy from kudu_storage.tablet.backends.base import TabletBackend
 lazy from kudu_storage.tablet.scans.scanner import Scanner
 
 

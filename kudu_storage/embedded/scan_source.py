@@ -5,11 +5,11 @@ from collections.abc import Iterator, Sequence
 from typing import Any, Final, cast
 
 from kudu_storage._native.rows import ColumnBlock
-from kudu_storage.embedded.backends.options import TabletSettings
 from kudu_storage.table.predicates import Predicate
 from kudu_storage.table.rankings import Ranking
 from kudu_storage.table.sql.source import ReadPoint, Source, Target
 from kudu_storage.table.trial import TrialTarget
+from kudu_storage.tablet.backends.options import TabletSettings
 from kudu_storage.tablet.writes.sole_leader import SoleLeader
 lazy from kudu_storage.embedded.ports import PublicTablet
 lazy from kudu_storage.embedded.shared.guest_writes import GuestLeader

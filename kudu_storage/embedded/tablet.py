@@ -9,7 +9,7 @@ import weakref
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from functools import partial
 from types import TracebackType
-from typing import Any, Never, Self
+from typing import Any, Never, Self, cast
 
 from kudu_storage._native.base import Disk
 from kudu_storage._native.rows import RowBatch, plain_cells
@@ -21,34 +21,15 @@ from kudu_storage.common.process.forks import PerProcess, refuse_fork_without_ho
 from kudu_storage.common.process.process_end import is_clean_exit
 from kudu_storage.common.sizes import parse_bytes, whole_number
 from kudu_storage.common.times import Duration
-from kudu_storage.embedded.backends.base import TabletBackend, WritableTabletBackend
-from kudu_storage.embedded.backends.layout import DATA_DIRS_PER_TABLET
-from kudu_storage.embedded.backends.local import LocalTabletBackend
-from kudu_storage.embedded.backends.opening import check_before_opening, create_local, open_local, open_restored
-from kudu_storage.embedded.backends.options import (
-    DEFAULT,
-    Options,
-    TabletSettings,
-    check_options,
-    given_options,
-    scrub_options,
-)
-from kudu_storage.embedded.backends.stopped_node import check_not_a_node, replica_in_node
-from kudu_storage.embedded.backends.which_tablet import choose, find
-from kudu_storage.embedded.repair import advising
+from kudu_storage.embedded.log import Log, ReadOnlyLog
 from kudu_storage.embedded.write_path import record_enums, write_row
-from kudu_storage.errors import (
-    InvalidArgument,
-    KuduStorageError,
-    TabletClosed,
-    TransactionAborted,
-    WrongType,
-)
+from kudu_storage.errors import InvalidArgument, KuduStorageError, TabletClosed, TransactionAborted, WrongType
 from kudu_storage.fs.files.key_providers import provider_of
 from kudu_storage.fs.files.layout import WALS
 from kudu_storage.fs.files.server_keys import key_for_writing
 from kudu_storage.fs.node_directory import node_roots
 from kudu_storage.fs.roots import ServerRoots, server_roots
+from kudu_storage.recovery.repair import advising
 from kudu_storage.schema.alterer import SchemaAlterer, planned
 from kudu_storage.schema.class_schema import ClassSchema
 from kudu_storage.schema.comparison import wanted_schema
@@ -62,26 +43,33 @@ from kudu_storage.table.outcomes import WriteReport
 from kudu_storage.table.result import Row
 from kudu_storage.table.row_writes import Outcomes, RowRequest, with_its_key
 from kudu_storage.table.sql.scannable import Scannable
+from kudu_storage.tablet.backends.base import TabletBackend, WritableTabletBackend
+from kudu_storage.tablet.backends.layout import DATA_DIRS_PER_TABLET
+from kudu_storage.tablet.backends.local import LocalTabletBackend
+from kudu_storage.tablet.backends.opening import check_before_opening, create_local, open_local
+from kudu_storage.tablet.backends.options import (
+    DEFAULT,
+    Options,
+    TabletSettings,
+    check_options,
+    given_options,
+    scrub_options,
+)
+from kudu_storage.tablet.backends.stopped_node import check_not_a_node, replica_in_node
+from kudu_storage.tablet.backends.which_tablet import choose, find
 from kudu_storage.tablet.maintenance.operations import Done, Maintenance
 from kudu_storage.tablet.replica.copy.held_files import HeldFiles
 from kudu_storage.tablet.replica.lifecycle.maintained import MaintainedTablet
 from kudu_storage.tablet.stores.history import checked_history_seconds
 from kudu_storage.tablet.writes.open_transactions import require_no_transaction
-from kudu_storage.wal.log import Log
-from kudu_storage.wal.options import (
-    ARCHIVE_TIMEOUT,
-    check_archive,
-    check_shared,
-    check_types,
-)
-from kudu_storage.wal.repository_port import check_restoring
+from kudu_storage.wal.options import ARCHIVE_TIMEOUT, check_archive, check_service, check_shared, check_types
 from kudu_storage.wal.retention import RetentionPolicy
 lazy from kudu_storage.common.backup_results import BackupResult, Progress
-lazy from kudu_storage.embedded.backends.view import ReadOnlyTabletBackend
-lazy from kudu_storage.embedded.backup.file_system import back_up_tablets
 lazy from kudu_storage.embedded.scan_source import TabletCatalog, TabletSource
 lazy from kudu_storage.embedded.shared.backend import SharedTabletBackend, open_shared
 lazy from kudu_storage.embedded.transaction import Transaction
+lazy from kudu_storage.recovery.backup.file_system import back_up_tablets
+lazy from kudu_storage.recovery.repository.opening import open_archived
 lazy from kudu_storage.table.changes.iterator import ChangeStream
 lazy from kudu_storage.table.evolution import Alterations, alterations_to_open, for_a_new_table
 lazy from kudu_storage.table.key_ranges import RangeArguments
@@ -91,9 +79,11 @@ lazy from kudu_storage.table.row_changes import RowChange
 lazy from kudu_storage.table.sql.connection import Database
 lazy from kudu_storage.table.sql.lost_effects import run_alone
 lazy from kudu_storage.table.sql.source import Source
+lazy from kudu_storage.tablet.backends.view import ReadOnlyTabletBackend
 lazy from kudu_storage.tablet.scans.scanner import Scanner
 lazy from kudu_storage.tablet.writes.requests import write_request
 lazy from kudu_storage.tablet.writes.session import Session
+lazy from kudu_storage.wal.archive_options import ArchiveOptions
 
 _log = get_logger(__name__)
 _Path = str | os.PathLike[str]
@@ -150,7 +140,7 @@ class Tablet(BlockingTable["Scanner", WriteOperation], Scannable):
                compression: str = DEFAULT, queue_size: int | str = DEFAULT, cache_size: int | str = DEFAULT,
                retention: RetentionPolicy | None = DEFAULT, archive: _Path | None = DEFAULT,
                archive_timeout: Duration | None = DEFAULT, scrub: Duration | None = DEFAULT,
-               scrub_rate: int | str | None = DEFAULT, **unknown: Never) -> Tablet:
+               scrub_rate: int | str | None = DEFAULT, archive_name: str | None = None, **unknown: Never) -> Tablet:
         """Durably create a table of one tablet, and open it. Formats a Kudu file system first if there is none.
 
         A Kudu master's limits apply: 300 columns, 256 bytes for a name or a comment, and 16 MiB for a block.
@@ -182,19 +172,25 @@ class Tablet(BlockingTable["Scanner", WriteOperation], Scannable):
         roots = server_roots(path, fs_data_dirs, fs_metadata_dir)
         check_not_a_node(roots.wal_root)
         check_shared(shared, read_only=False, disk=disk, timeout=timeout)
+        if (archived := _parse_archive(path, options, archive_name)) is not None:
+            return open_archived(partial(
+                cls.create, path, schema, table_name=table_name, tablet_id=tablet_id, history_seconds=history_seconds,
+                fs_data_dirs=fs_data_dirs, fs_metadata_dir=fs_metadata_dir, disk=disk, shared=shared, timeout=timeout,
+                fs_target_data_dirs_per_tablet=fs_target_data_dirs_per_tablet, **options),
+                roots, archived, options.get("key"), seconds(timeout), creates=True)
         if shared:
             return Tablet(open_shared(
                 roots, fs_metadata_dir, options, timeout, is_new=True, must_create=True, schema=schema,
                 table_name=table_name, tablet_id=tablet_id, history_seconds=history_seconds,
                 fs_target_data_dirs_per_tablet=fs_target_data_dirs_per_tablet))
-        return create_local(partial(open_local, cls, roots, disk, options), roots, schema, table_name,
+        return create_local(partial(open_local, cls, roots, disk, options, face=Log), roots, schema, table_name,
                             tablet_id, history_seconds, fs_target_data_dirs_per_tablet, disk, options)
 
     @classmethod
     def open(cls, path: str | os.PathLike[str], tablet_id: str | None = None, *, create: Schema | None = None,
              table_name: str | None = None, fs_data_dirs: str | Sequence[_Path] = "", fs_metadata_dir: _Path = "",
              disk: Disk | None = None, read_only: bool = False, shared: bool = False, timeout: Duration | None = None,
-             evolve: bool = False, restore_if_missing: bool = False,
+             evolve: bool = False, restore_if_missing: bool = False, archive_name: str | None = None,
              key: bytes | None = DEFAULT, durability: str = DEFAULT, maintenance: str = DEFAULT,
              ttl: tuple[str, Duration] | None = DEFAULT, version_column: str | None = DEFAULT,
              history_seconds: int | str | None = DEFAULT, block_cache_size: int | str = DEFAULT,
@@ -249,8 +245,8 @@ class Tablet(BlockingTable["Scanner", WriteOperation], Scannable):
                 seconds, an age such as "7d", or True for a week. `stats()["scrub"]` has the results.
             scrub_rate: The bytes that the scrub reads per second; 8 MiB by default.
 
-        The options `durability`, `segment_size`, `compression`, `queue_size`, `cache_size`, `retention`, `archive` and
-        `archive_timeout` configure the log, as in `Log.open()` and with its defaults.
+        The options `durability`, `segment_size`, `compression`, `queue_size`, `cache_size`, `retention`, `archive`,
+        `archive_timeout` and `archive_name` configure the log, as in `Log.open()` and with its defaults.
 
         Raises:
             NotFound: The tablet or its metadata does not exist.
@@ -278,12 +274,11 @@ class Tablet(BlockingTable["Scanner", WriteOperation], Scannable):
         check_types(evolve=(evolve, bool))
         if evolve and schema is None:
             raise InvalidArgument("evolve has no effect without create", advice="create=schema")
-        check_restoring(restore_if_missing, options.get("archive"))
-        if restore_if_missing:
-            return open_restored(partial(
-                cls.open, path, tablet_id=tablet_id, create=create, table_name=table_name, disk=disk, shared=shared,
-                timeout=timeout, evolve=evolve, **options),
-                roots, options, read_only=read_only, timeout=timeout)
+        if (archived := _parse_archive(path, options, archive_name, restore_if_missing, read_only)) is not None:
+            return open_archived(partial(
+                cls.open, path, tablet_id=tablet_id, create=create, table_name=table_name, fs_data_dirs=fs_data_dirs,
+                fs_metadata_dir=fs_metadata_dir, disk=disk, shared=shared, timeout=timeout, evolve=evolve, **options),
+                roots, archived, options.get("key"), seconds(timeout), creates=schema is not None)
         if not read_only:
             check_not_a_node(roots.wal_root)
         elif node_roots(roots.wal_root):
@@ -304,13 +299,14 @@ class Tablet(BlockingTable["Scanner", WriteOperation], Scannable):
             if read_only:
                 return Tablet(_open_read_only(roots, tablet_id, table_name, schema, options))
             if schema is None:
-                return open_local(cls, roots, disk, options, choose(roots, tablet_id, table_name).tablet_id)
+                return open_local(cls, roots, disk, options, choose(roots, tablet_id, table_name).tablet_id,
+                                  face=Log)
             found = find(roots, tablet_id, table_name)
             if found is None:
                 return cls.create(path, schema, table_name="table" if table_name is None else table_name,
                                   tablet_id=tablet_id, fs_data_dirs=fs_data_dirs, fs_metadata_dir=fs_metadata_dir,
                                   disk=disk, **options)
-            return open_local(cls, roots, disk, options, found, schema)
+            return open_local(cls, roots, disk, options, found, schema, face=Log)
 
     def refresh(self) -> None:
         """Update a tablet opened with `read_only=True` to see later writes. A writable tablet always sees them."""
@@ -373,7 +369,7 @@ class Tablet(BlockingTable["Scanner", WriteOperation], Scannable):
     @property
     def log(self) -> Log:
         """The tablet's write-ahead log, for inspection, anchors and `gc()`. Only the tablet may append to it."""
-        return self._backend.log
+        return cast("Log", self._backend.log)
 
     def stats(self) -> dict[str, Any]:
         """Return counts and sizes by name, including the stores that hold rows and the log's anchors with their
@@ -771,6 +767,18 @@ def column_of(schema: Schema, column: str | int) -> Column:
     return Column(schema.columns[position])
 
 
+def _parse_archive(path: _Path, options: dict[str, Any], name: str | None, restore_if_missing: bool = False,
+                   read_only: bool = False) -> ArchiveOptions | None:
+    """Replace the archive's options by their parsed form, and return that, unless it has been done."""
+    if options.get("archive") is not None and isinstance(options["archive"], ArchiveOptions):
+        return None
+    parsed = check_service(path, options.get("archive"), options.pop("archive_timeout", ARCHIVE_TIMEOUT), name,
+                           restore_if_missing, read_only=read_only)
+    if parsed is not None:
+        options["archive"] = parsed
+    return parsed
+
+
 def _open_read_only(roots: ServerRoots, tablet_id: str | None, table_name: str | None, schema: Schema | None,
                     options: Options) -> TabletBackend:
     if schema is not None:
@@ -783,7 +791,8 @@ def _open_read_only(roots: ServerRoots, tablet_id: str | None, table_name: str |
     scrub_options(options, read_only=True)
     settings = TabletSettings.of(options)
     view = ReadOnlyTabletBackend(roots, choose(roots, tablet_id, table_name).tablet_id,
-                                 cache_bytes=settings.block_cache_bytes, history_seconds=settings.history_seconds)
+                                 cache_bytes=settings.block_cache_bytes, history_seconds=settings.history_seconds,
+                                 face=ReadOnlyLog)
     view.require_version_column(options.get("version_column"))
     return view
 

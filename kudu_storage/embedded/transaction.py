@@ -9,7 +9,6 @@ from typing import Any, Final, NoReturn
 from kudu_storage._native.base import GuardedBlock, StepLock
 from kudu_storage._native.rows import may_have_members
 from kudu_storage.common.background.threads import start_thread
-from kudu_storage.embedded.backends.base import Staging, WritableTabletBackend
 from kudu_storage.errors import CalledWithin, InvalidArgument, TabletClosed, TransactionAborted, WrongType
 from kudu_storage.schema.origins import Changes
 from kudu_storage.schema.row_codec import RowOp
@@ -18,6 +17,7 @@ from kudu_storage.table.conditions import INCREMENT, Condition, expectation, inc
 from kudu_storage.table.operations import Record, WriteOperation, schema_of
 from kudu_storage.table.predicates import Column, Predicates
 from kudu_storage.table.result import Row, ScanResult, object_of
+from kudu_storage.tablet.backends.base import Staging, WritableTabletBackend
 from kudu_storage.tablet.scans.open_scan import Wanted
 from kudu_storage.tablet.writes.open_transactions import OPEN_TRANSACTIONS, AsyncBlock, require_no_transaction
 lazy from kudu_storage.embedded.ports import PublicTablet

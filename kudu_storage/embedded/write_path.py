@@ -20,12 +20,12 @@ from typing import Any
 
 from kudu_storage.common.arguments import seconds
 from kudu_storage.common.times import Duration
-from kudu_storage.embedded.backends.base import TabletBackend
 from kudu_storage.errors import CalledWithin
 from kudu_storage.schema.alterer import planned
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.conditions import Condition, values_of
 from kudu_storage.table.outcomes import row_errors
+from kudu_storage.tablet.backends.base import TabletBackend
 from kudu_storage.tablet.writes.open_transactions import require_no_transaction
 lazy from kudu_storage.table.enum_records import enum_records, refusal_in_transaction
 

@@ -109,7 +109,8 @@ def _is_left_by_format(path: Path) -> bool:
 def _clear(root: Path, disk: Disk) -> None:
     """Remove what an interrupted format has left. The empty directories of logs and metadata are used again."""
     for file in (*root.glob(f"{INSTANCE}{TEMPORARY_INFIX}*"), *root.glob(f"{DATA}/{INSTANCE_FILE}*"),
-                 *root.glob(kinds.BACKUP.name), *root.glob(kinds.RESTORED.name)):
+                 *root.glob(kinds.BACKUP.name), *root.glob(kinds.RESTORED.name),
+                 *root.glob(kinds.STANDING.name)):
         disk.unlink(str(file))
     with contextlib.suppress(OSError):      # if it stays, creating it fails with the reason
         os.rmdir(root / DATA)

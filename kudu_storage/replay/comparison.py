@@ -27,7 +27,7 @@ from kudu_storage.fs.files.layout import TabletFiles
 from kudu_storage.fs.files.presence import exists
 from kudu_storage.fs.files.server_keys import find_key
 from kudu_storage.fs.roots import server_roots
-from kudu_storage.replay.places import data_roots_in, tablets_in
+from kudu_storage.recovery.rebuilds.places import data_roots_in, tablets_in
 from kudu_storage.replay.row_differences import Difference, KeyedRows, first_difference
 from kudu_storage.schema.cell_text import column_text
 from kudu_storage.schema.schema import ColumnSchema, Schema

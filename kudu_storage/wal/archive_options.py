@@ -1,6 +1,6 @@
-"""Validates the options `archive` and `archive_timeout`. Contacts no store."""
+"""Validates the options that begin with `archive`, and `restore_if_missing`. Contacts no store."""
 import os
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, fields, replace
 from typing import Any, Final
 
 from kudu_storage.common import arguments
@@ -20,12 +20,23 @@ class ArchiveOptions:
         target: The absolute path, or the entire URL.
         address: The parsed URL, or None for a directory.
         timeout_s: How long the active segment may hold an entry, or None for no bound.
+        service: The name in the repository, unless the directory has been given another. A server's logs have none.
+        is_named: Whether the program has given that name.
+        answers: Whether a missing directory is restored, and the directory hands the name over when it is asked.
     """
 
     name: str
     target: str = field(repr=False)
     address: StoreAddress | None
     timeout_s: float | None
+    service: str = ""
+    is_named: bool = False
+    answers: bool = False
+
+    def __setstate__(self, state: list[object]) -> None:
+        """The pickles that earlier releases have stored lack the last fields, which get their defaults."""
+        for position, one in enumerate(fields(self)):
+            object.__setattr__(self, one.name, state[position] if position < len(state) else one.default)
 
     @classmethod
     def of(cls, archive: Any, timeout: object) -> ArchiveOptions:
@@ -39,23 +50,27 @@ class ArchiveOptions:
         path = arguments.directory(text, "archive must be a path or a URL")
         return cls(path, path, None, timeout_s)
 
+    def of_service(self, path: str | os.PathLike[str], name: object, *, answers: bool) -> ArchiveOptions:
+        """Return the options of the directory at a path. Raises InvalidArgument or WrongType."""
+        if name is not None and not arguments.text(name, "archive_name"):
+            raise InvalidArgument("archive_name is empty")
+        own = os.path.basename(os.path.abspath(path)) or os.sep
+        return replace(self, service=own if name is None else str(name), is_named=name is not None, answers=answers)
+
     def __str__(self) -> str:
-        return f"archive={self.name!r} and archive_timeout={self.timeout_s}"
+        named = f", archive_name={self.service!r}" if self.is_named else ""
+        return f"archive={self.name!r}{named} and archive_timeout={self.timeout_s}"
 
     def is_like(self, other: ArchiveOptions) -> bool:
         """Return whether both mean the same, perhaps with other credentials or through a symbolic link."""
         names = [one.name if one.address else os.path.realpath(one.name) for one in (self, other)]
-        return names[0] == names[1] and self.timeout_s == other.timeout_s
+        return names[0] == names[1] and self.timeout_s == other.timeout_s \
+            and (self.service == other.service or not self.is_named)
 
     def subdirectory(self, name: str) -> ArchiveOptions:
         """Return the options of an archive in a directory of this one."""
         place, mark, query = (self.target, "", "") if self.address is None else self.target.partition("?")
         return self.of(f"{place.rstrip('/')}/{name}{mark}{query}", self.timeout_s)
-
-    @property
-    def arguments(self) -> dict[str, Any]:
-        """The same options for Log.open() in a process with another working directory."""
-        return {"archive": self.target, "archive_timeout": self.timeout_s}
 
 
 def _timeout_seconds(timeout: object) -> float | None:

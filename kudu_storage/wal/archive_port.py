@@ -1,10 +1,13 @@
-"""What a log needs of its archive. Only a log that has one imports the package `archive`."""
+"""What a log needs of its archive, and that of its directory's turn. Only a log that has them imports them."""
 from collections.abc import Callable
+from pathlib import Path
 from typing import Any, Protocol
 
 from kudu_storage._native.wal import LogWriter
 from kudu_storage.errors import KuduStorageError
 from kudu_storage.wal.retention import ArchiveFacts
+lazy from kudu_storage.fs.roots import ServerRoots
+lazy from kudu_storage.wal.archive_options import ArchiveOptions
 
 
 class ArchivePort(Protocol):
@@ -42,3 +45,43 @@ class ArchivePort(Protocol):
     def finish(self) -> None: ...
 
     def close(self) -> None: ...
+
+
+class TurnMember(Protocol):
+    """An open log of the directory."""
+
+    @property
+    def answers(self) -> bool:
+        """Whether it is admitted, and this process is the one that archives it."""
+
+    def bar(self) -> None:
+        """Have its next write take the turn first."""
+
+    def archive_all(self) -> bool:
+        """Archive its entries and its consumers' positions, and return whether that has succeeded."""
+
+
+class TurnPort(Protocol):
+    """The right of a directory to write under its name. recovery/repository/turn.py implements and documents it."""
+
+    roots: ServerRoots
+    is_gated: bool
+    has_begun_backup: bool
+    taken_count: int
+
+    def join(self, member: TurnMember, options: ArchiveOptions) -> None: ...
+
+    def admit(self, open_gate: Callable[[], None]) -> None: ...
+
+    def branch_to_archive(self, log: Path, *, verifies: bool) -> tuple[str | None, KuduStorageError | None]: ...
+
+    def may_archive(self) -> bool: ...
+
+    def note_timeline(self, timeline: str, branch: str) -> None: ...
+
+    def finish(self, *, ends: bool) -> None: ...
+
+    def leave(self, member: TurnMember, *, has_rest: bool, ends: bool) -> None: ...
+
+
+type TurnOf = Callable[[Path, ArchiveOptions], TurnPort]

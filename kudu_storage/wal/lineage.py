@@ -1,13 +1,12 @@
-"""What the segments of a log do not show: in which directory they are, and what truncations have removed.
+"""What the segments of a log do not show: what truncations have removed.
 
-Archives and backups need both, to tell a log that was truncated from a copy that went its own way. A truncation is
+Archives and backups need that, to tell a log that was truncated from a copy that went its own way. A truncation is
 announced before it begins, and the log's next recovery records how far it has come. If a full disk prevents that, they
 see two histories and ask.
 """
 import contextlib
 import errno
 import os
-import zlib
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any, Final, NamedTuple
@@ -16,8 +15,6 @@ from kudu_storage._native.base import Disk
 from kudu_storage.errors import DiskError
 from kudu_storage.fs.files import kinds
 from kudu_storage.fs.files.checked_json import decode_checked, encode_checked
-from kudu_storage.fs.files.identity import identity_of
-from kudu_storage.fs.files.layout import WALS
 from kudu_storage.fs.files.presence import exists
 from kudu_storage.fs.files.replacement import replacing
 from kudu_storage.wal.log_warnings import warn
@@ -25,7 +22,6 @@ from kudu_storage.wal.retention import SegmentFacts
 from kudu_storage.wal.segment_rewrite import PENDING_TRUNCATION, TEMPORARY_PREFIX
 
 TRUNCATIONS_NAME: Final = kinds.TRUNCATIONS.name
-RESTORED: Final = kinds.RESTORED.name      # written once, into the root that `archive restore` makes
 _TRUNCATIONS_MAX: Final = 512
 
 
@@ -50,29 +46,6 @@ def truncations_of(stored: Any) -> tuple[Truncation, ...]:
     """Convert a list from JSON."""
     return tuple(Truncation(timestamp, kept, last, sequence, tuple(writers))
                  for timestamp, kept, last, sequence, writers in stored)
-
-
-def directory_id(log_directory: str) -> str:
-    """Return the identity of a log's directory. Raises OSError.
-
-    For a tablet it is that of `wals`, because a starting Kudu server and a tablet copy replace the log's own. A restore
-    makes a new directory even where it fills the old one, as on a mount point.
-    """
-    root = _root_of(log_directory)
-    identity = identity_of(log_directory if root is None else os.path.join(root, WALS))
-    with contextlib.suppress(FileNotFoundError):
-        return f"{identity}-{zlib.crc32(Path(root or log_directory, RESTORED).read_bytes()):08x}"
-    return identity
-
-
-def is_restored(log_directory: str) -> bool:
-    return exists(os.path.join(_root_of(log_directory) or log_directory, RESTORED))
-
-
-def _root_of(log_directory: str) -> str | None:
-    """Return the WAL root of a tablet's log, or None for a plain log."""
-    parent = os.path.dirname(os.path.abspath(log_directory))
-    return os.path.dirname(parent) if os.path.basename(parent) == WALS else None
 
 
 def read_truncations(log_directory: str, name: str = TRUNCATIONS_NAME) -> tuple[Truncation, ...]:

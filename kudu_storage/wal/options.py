@@ -1,4 +1,5 @@
 """Validates and parses the write options of Log.open(). Opens nothing."""
+import os
 from dataclasses import dataclass, fields
 from typing import Final
 
@@ -8,6 +9,7 @@ from kudu_storage.common.times import duration_seconds
 from kudu_storage.errors import InvalidArgument, WrongType
 from kudu_storage.wal.retention import RetentionPolicy
 lazy from kudu_storage.wal.archive_options import ArchiveOptions
+lazy from kudu_storage.wal.archive_port import TurnOf
 lazy from kudu_storage.wal.scrub_options import ScrubOptions
 
 
@@ -45,6 +47,7 @@ class LogOptions:
     archive: "(ArchiveOptions | None)" = None
     scrub: "(ScrubOptions | None)" = None
     zero_ahead: bool = True
+    turn_of: "(TurnOf | None)" = None
 
     def __setstate__(self, state: list[object]) -> None:
         """The pickles that earlier releases have stored lack the last fields, which get their defaults."""
@@ -57,8 +60,8 @@ class LogOptions:
         return CODECS[self.compression]
 
 
-def check_log_options(*, durability: str = "fsync", segment_size: int | str = SEGMENT_BYTES_MIN,
-                      compression: str = "none", queue_size: int | str = 0, cache_size: int | str = 0,
+def check_log_options(*, durability: str = "fsync", segment_size: int | str = 8 * MIB, compression: str = "lz4",
+                      queue_size: int | str = 4 * MIB, cache_size: int | str = 16 * MIB,
                       retention: RetentionPolicy | None = None, auto_gc: bool = False,
                       when_full: str = "raise", archive: object = None,
                       archive_timeout: object = ARCHIVE_TIMEOUT, scrub: ScrubOptions | None = None,
@@ -92,7 +95,19 @@ def check_archive(archive: object, timeout: object, *, read_only: bool = False) 
     if read_only:
         raise InvalidArgument("cannot archive the log with read_only=True",
                               advice="pass archive where it is opened for writing")
-    return ArchiveOptions.of(archive, timeout)
+    return archive if isinstance(archive, ArchiveOptions) else ArchiveOptions.of(archive, timeout)
+
+
+def check_service(path: str | os.PathLike[str], archive: object, timeout: object, name: object,
+                  restore_if_missing: object, *, read_only: bool = False) -> ArchiveOptions | None:
+    """Like check_archive(), with the options by which a program's directory has a name in its repository."""
+    check_types(restore_if_missing=(restore_if_missing, bool))
+    if (options := check_archive(archive, timeout, read_only=read_only)) is not None:
+        return options.of_service(path, name, answers=bool(restore_if_missing))
+    if restore_if_missing or name is not None:
+        raise InvalidArgument(f"{'restore_if_missing' if restore_if_missing else 'archive_name'} has no effect without "
+                              "archive", advice="archive=DIRECTORY or a URL")
+    return None
 
 
 def check_scrub(scrub: object, rate: int | str | None, *, read_only: bool = False) -> ScrubOptions | None:

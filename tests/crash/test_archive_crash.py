@@ -9,7 +9,6 @@ from kudu_storage import Log
 from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.errors import CorruptionError
 from kudu_storage.fs.files.layout import LOG_INSTANCE
-from kudu_storage.wal import lineage
 
 ID = "ab" * 16
 
@@ -22,14 +21,14 @@ def entries_in(directory, key):
 @pytest.mark.slow
 @pytest.mark.parametrize(("durability", "key"), [
     ("fsync", None), ("os", None), pytest.param("fsync", b"k" * 32, marks=pytest.mark.slow, id="encrypted")])
-def test_each_acknowledged_entry_is_in_the_log_or_in_its_one_timeline(tmp_path, durability, key, monkeypatch):
-    monkeypatch.setattr(lineage, "identity_of", os.path.basename)       # Each state is checked in a new directory.
-
+def test_each_acknowledged_entry_is_in_the_log_or_in_its_one_timeline(tmp_path, durability, key):
     def open_log(root, **options):
-        return Log.open(root / "log", create=True, tablet_id=ID, archive=root / "far" / "archive", key=key, **options)
+        return Log.open(root / "log", create=True, tablet_id=ID, archive=root / "far" / "archive", key=key,
+                        archive_name="log", **options)      # Each state is checked in a new directory.
 
-    Log.open(tmp_path / "log", create=True, key=key).close()
-    start = {f"log/{path.name}": path.read_bytes() for path in (tmp_path / "log").iterdir()}
+    open_log(tmp_path).close()      # It takes the name's turn, which the recording disk does not see.
+    start = {f"{path.relative_to(tmp_path)}{'/' * path.is_dir()}": b"" if path.is_dir() else path.read_bytes()
+             for path in sorted(tmp_path.rglob("*"))}
     disk, payloads, promised_at, archived_at, seen = RecordingDisk(), {}, {}, {}, set()
     with open_log(tmp_path, disk=disk, durability=durability) as log:
         for index in range(1, 6):
@@ -63,7 +62,7 @@ def test_each_acknowledged_entry_is_in_the_log_or_in_its_one_timeline(tmp_path, 
         with log:
             last = log.last.index
             log.append(b"after")
-        assert os.listdir(timeline.parent) == [ID] and last >= max(promised, archived), (made, fate)
+        assert list(timeline.parent.glob("[0-9a-f]*")) == [timeline] and last >= max(promised, archived), (made, fate)
         for path in (root / "log").glob(LOG_INSTANCE):
             (timeline / path.name).write_bytes(path.read_bytes())
         assert entries_in(timeline, key) == {**{i: payloads[i] for i in range(1, last + 1)}, last + 1: b"after"}

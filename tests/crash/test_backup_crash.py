@@ -8,8 +8,8 @@ from support.files.crash_disk import CrashedDirectory, each_state, fates
 from support.files.encryption import KEY, contents
 
 from kudu_storage._native.testing import RecordingDisk
-from kudu_storage.embedded.backup.file_system import back_up_tablets
 from kudu_storage.fs.roots import server_roots
+from kudu_storage.recovery.backup.file_system import back_up_tablets
 from kudu_storage.wal.backup.plain_log import back_up_log
 
 STAGING = ".out.kudu-storage.staging"

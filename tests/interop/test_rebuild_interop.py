@@ -15,9 +15,9 @@ from kudu_storage.client import connect
 from kudu_storage.fs.blocks import open_block_manager
 from kudu_storage.fs.files.layout import find_tablets
 from kudu_storage.fs.superblock import read_superblock
+from kudu_storage.recovery.rebuilds.new_tablet import rebuild_as_new_tablet
+from kudu_storage.recovery.rebuilds.rebuild import digest_of, rebuild_checked
 from kudu_storage.replay import replay
-from kudu_storage.replay.new_tablet import rebuild_as_new_tablet
-from kudu_storage.replay.rebuild import digest_of, rebuild_checked
 from kudu_storage.tablet.bootstrap.log_replay import replay_files
 
 REPLAY = Path(__file__).resolve().parents[1] / "golden" / "replay"

@@ -15,8 +15,8 @@ from kudu_storage.directories import Directories
 from kudu_storage.errors import Unsupported
 from kudu_storage.fs.files.layout import find_tablets
 from kudu_storage.fs.superblock import read_superblock
+from kudu_storage.recovery.rebuilds.new_tablet import rebuild_as_new_tablet
 from kudu_storage.replay import replay
-from kudu_storage.replay.new_tablet import rebuild_as_new_tablet
 from kudu_storage.table.sql.source import ReadPoint
 
 MASTER_FLAGS = ["--txn_manager_enabled", "--txn_manager_status_table_num_replicas=1"]

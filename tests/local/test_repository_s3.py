@@ -12,9 +12,9 @@ from pyarrow.fs import FileSystem
 from support.models.backed_up_service import Service, moment
 from support.servers.s3 import limited_address, minio, s3_address
 
-from kudu_storage.archive import access
 from kudu_storage.cli.main import root
 from kudu_storage.common.hybrid_time import from_micros
+from kudu_storage.recovery.repository import access
 
 pytestmark = pytest.mark.real_time
 GUIDE = Path(__file__).resolve().parents[2] / "docs/recovery.md"

@@ -21,7 +21,7 @@ NOT_PRINTED_BY = {
     "kudu_servers.local.layout:_check_same_cluster": ("quickstart", "test mini_cluster"),
     "kudu_servers.local.layout:plan_servers": ("quickstart", "test mini_cluster"),
     # A repair passes over a backup whose key is missing.
-    "kudu_storage.archive.access:key_of": ("repair", "wal repair"),
+    "kudu_storage.recovery.repository.access:key_of": ("repair", "wal repair"),
     # A server sends this advice to the clients that it refuses.
     "kudu_servers.security.keyring:_CERTIFICATE_ADVICE": ("master run", "tserver run", "node recover"),
     # A node's catalog is rebuilt from all of its tablets, and only without encryption.
@@ -35,10 +35,10 @@ NOT_PRINTED_BY = {
         "rebuild:_Source.consensus_for", "rebuild:_copy", "rebuild:_server_of", "rebuilding:Rebuilding.check",
         "rebuilding:_require_no_problem")), ("archive check", "archive restore")),
     # A check restores the latest state.
-    "kudu_storage.replay.rebuilding:Rebuilding._require_time": ("archive check",),
+    "kudu_storage.recovery.rebuilds.rebuilding:Rebuilding._require_time": ("archive check",),
 }
 # Definitions that catch the errors of all that they call.
-SILENT = {"kudu_storage.archive.repairing:StoredBackups.restore"}
+SILENT = {"kudu_storage.recovery.repairing:StoredBackups.restore"}
 # Definitions that print their options as parts of a complete command.
 COMMAND_PRINTED_BY = {"kudu_storage.wal.way_out:accepting_command": "repair",
                       "kudu_storage.wal.way_out:repair_command": "repair"}

@@ -29,11 +29,14 @@ ARROWS = {
         "tablet.bootstrap": "_native table fs wal tablet",
         "tablet.scrub": "_native fs wal tablet tablet.bootstrap",
         "tablet.replica": "_native fs wal tablet tablet.bootstrap",
-        "replay": "_native table fs wal tablet tablet.bootstrap",
-        "embedded": "_native table table.changes table.sql fs wal tablet tablet.bootstrap tablet.scrub tablet.replica "
-                    "replay",
-        "embedded.directories": "_native table table.sql fs wal tablet embedded",
-        "archive": "_native fs wal tablet.bootstrap replay embedded",
+        "tablet.expiry": "_native table tablet",
+        "tablet.backends": "_native table table.changes fs wal tablet tablet.bootstrap tablet.scrub tablet.replica "
+                           "tablet.expiry",
+        "recovery": "_native table fs wal tablet tablet.bootstrap tablet.scrub tablet.replica tablet.backends",
+        "replay": "_native fs wal tablet tablet.bootstrap recovery",
+        "embedded": "_native table table.changes table.sql fs wal tablet tablet.replica tablet.expiry tablet.backends "
+                    "recovery",
+        "embedded.directories": "_native table table.sql fs wal tablet tablet.backends embedded",
         "rpc": "_native",
         "client": "_native table table.changes table.sql rpc",
         "client.admin": "_native table rpc client",
@@ -219,7 +222,8 @@ def test_servers_import_neither_the_embedded_tablet_nor_the_replica_library() ->
 
 def follows_an_arrow(module: str, name: str) -> bool:
     (package, sub), (other_package, other) = place_of(module), place_of(name)
-    if other_package != package or sub in {FRONT, other, "cli"} or only_exports(MODULES[module]):
+    if other_package != package or sub in {FRONT, other, "cli"} or only_exports(MODULES[module]) \
+            or module in ONLY_IN_PICKLES:
         return True
     if sub == "common.background" and name.startswith("kudu_storage._native.base."):
         return True

@@ -10,7 +10,9 @@ cdef class SharedWriter(LogWriter):
     cdef int64_t stopped_since_us   # when the lock's holder was first seen stopped, or 0
     cdef int64_t stopped_at         # the page's `published` at that time
 
-    def share(self, SharedPage page not None, int lock_fd, Py_ssize_t participant_count_offset, int participant_number):
+    def share(self, SharedPage page not None, int lock_fd, Py_ssize_t participant_count_offset, int participant_number,
+              Py_ssize_t admitted_offset):
+        self.admitted = page._cell(admitted_offset)
         self.core.sharing.participant_count = page._cell(participant_count_offset)
         self.core.sharing.lock_fd, self.core.sharing.pid = lock_fd, os.getpid()
         self.core.sharing.wake_bit = 2u << (participant_number % 31)

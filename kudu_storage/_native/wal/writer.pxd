@@ -33,6 +33,9 @@ cdef class LogWriter:
     cdef public bint follows_tokens    # the log's owner does, and hears of each loss by them: raise_if_lost() is silent
     cdef public object directory_lock       # goes after this, which writes until it goes
     cdef public object waiter_factory       # makes them when the first token is awaited
+    cdef public object admit        # is called before each operation unless `is_admitted`, and may refuse it by raising
+    cdef int64_t* admitted          # is `own_admitted`, or a cell of a shared log's page
+    cdef int64_t own_admitted
     cdef Append predecessor         # while it is set, an operation is queued only if that append has not been dropped
     cdef bint compresses_here
     cdef bint is_left_alone         # appends wake no thread: their caller goes on with write_here() or hurry()
@@ -59,6 +62,7 @@ cdef class LogWriter:
     cdef uint64_t _next_timestamp(self) noexcept
     cdef object _loss(self, int error, str what, str intact, str advice)
     cdef int _check_usable(self) except -1
+    cdef int _check_admitted(self) except -1
     cdef bint is_foreign(self) noexcept
     cdef object _foreign(self)
     cdef int raise_for(self, int state) except -1

@@ -256,6 +256,7 @@ cdef class LogWriter:
         cdef bytes encoded = os.fsencode(path)
         self.path = path
         self.disk = disk
+        self.admitted = &self.own_admitted
         self.core = core_new(disk.ops, disk.context, PyBytes_AS_STRING(encoded))
         if self.core == NULL:
             raise MemoryError()
@@ -357,6 +358,7 @@ cdef class LogWriter:
         cdef uint8_t* out
         cdef Envelope envelope
         self._check_usable()
+        self._check_admitted()
         index = kudu_load(&self.core.next_index)
         if timestamp == 0:
             timestamp = self._next_timestamp()
@@ -428,6 +430,8 @@ cdef class LogWriter:
                 raise BadFormat("a batch must hold only one type of entry", advice="append REPLICATEs and COMMITs separately")
             kind = entry.type
             if kind == ENTRY_REPLICATE:
+                if not (self.follows_tokens and entry.op_type == OP_NO_OP):     # A tablet's NO_OP changes no row.
+                    self._check_admitted()
                 if count == 0:
                     first, first_term = entry.index, entry.term
                 if count == 0 and not is_shared:
@@ -470,6 +474,7 @@ cdef class LogWriter:
         cdef Batch* batch
         cdef uint8_t* out
         self._check_usable()
+        self._check_admitted()
         if index != kudu_load(&self.core.next_index):
             return NULL
         if term < self.core.term:
@@ -623,6 +628,19 @@ cdef class LogWriter:
         if self.is_foreign():
             raise self._foreign()
         return 0
+
+    cdef int _check_admitted(self) except -1:
+        if self.admit is not None and not kudu_load(self.admitted):
+            self.admit()
+        return 0
+
+    @property
+    def is_admitted(self):
+        return kudu_load(self.admitted) != 0
+
+    @is_admitted.setter
+    def is_admitted(self, bint value):
+        kudu_store(self.admitted, value)
 
     cdef bint is_foreign(self) noexcept:
         """In a child of the process that opened the log. Its locks may be held for ever there."""

@@ -28,7 +28,6 @@ lazy from kudu_storage.cli.local_replica.rowset_dump import key_lines, row_lines
 lazy from kudu_storage.cli.output import ByteExactOutput
 lazy from kudu_storage.cli.table import table_text
 lazy from kudu_storage.common.protos.text import debug_string
-lazy from kudu_storage.embedded.backends.which_tablet import choose
 lazy from kudu_storage.errors import InvalidArgument, KuduStorageError, NotFound
 lazy from kudu_storage.fs.blocks import BlockManager, open_block_manager
 lazy from kudu_storage.fs.files.layout import TabletFiles
@@ -36,6 +35,7 @@ lazy from kudu_storage.fs.files.presence import is_dir
 lazy from kudu_storage.fs.superblock import Superblock, read_superblock
 lazy from kudu_storage.replay.replica_info import replica_info
 lazy from kudu_storage.schema.cell_text import schema_text
+lazy from kudu_storage.tablet.backends.which_tablet import choose
 lazy from kudu_storage.tablet.bootstrap.log_replay import ReplayOptions, replay_files
 lazy from kudu_storage.tablet.stores.disk_rowset import DiskRowSet
 lazy from kudu_storage.wal.tools.log_dump import dump_log

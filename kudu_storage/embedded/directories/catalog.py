@@ -6,11 +6,11 @@ from itertools import combinations
 from typing import Any
 
 from kudu_storage.common.protos import pb
-from kudu_storage.embedded.backends.catalog_rows import TABLE_ENTRY, TABLET_ENTRY, catalog_entries, is_live
 from kudu_storage.embedded.directories.replicas import ReplaySettings, ReplicaOnDisk, open_best
 from kudu_storage.embedded.directories.tables import CatalogTable
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.fs.files.pb_container import as_text
+from kudu_storage.tablet.backends.catalog_rows import TABLE_ENTRY, TABLET_ENTRY, catalog_entries, is_live
 
 
 def read_catalog(replicas: Sequence[ReplicaOnDisk], settings: ReplaySettings) -> dict[str, CatalogTable]:

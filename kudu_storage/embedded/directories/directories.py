@@ -19,7 +19,6 @@ from kudu_storage.common.arguments import path
 from kudu_storage.common.hybrid_time import hybrid_time_of
 from kudu_storage.common.limits import BLOCK_CACHE_BYTES
 from kudu_storage.common.process.forks import PerProcess
-from kudu_storage.embedded.backends.view import SharedBlocks
 from kudu_storage.embedded.directories.catalog import read_catalog
 from kudu_storage.embedded.directories.replicas import (
     ReplaySettings,
@@ -37,6 +36,7 @@ from kudu_storage.fs.files.layout import CATALOG_TABLET
 from kudu_storage.table.sql.connection import Database, SqlConnection
 from kudu_storage.table.sql.lost_effects import run_alone
 from kudu_storage.table.sql.source import Source
+from kudu_storage.tablet.backends.view import SharedBlocks
 from kudu_storage.tablet.stores.history import checked_history_seconds
 
 _log = logging.getLogger(__name__)

@@ -19,12 +19,12 @@ from kudu_storage._native.stores import BlockCache
 from kudu_storage.common.majority import is_majority
 from kudu_storage.common.opid import OpId
 from kudu_storage.common.shortages import is_shortage
-from kudu_storage.embedded.backends.view import FixedRows, SharedBlocks, take_rows
 from kudu_storage.embedded.directories.servers import Server
 from kudu_storage.errors import BlankSegment, KuduStorageError, NotFound
 from kudu_storage.fs.consensus_metadata import ConsensusMetadata, read_consensus_metadata
 from kudu_storage.fs.files.layout import CONSENSUS_META, TABLET_META, WALS, superblocks_in
 from kudu_storage.fs.superblock import Superblock, read_superblock
+from kudu_storage.tablet.backends.view import FixedRows, SharedBlocks, take_rows
 from kudu_storage.wal.log_scan import LogScan
 from kudu_storage.wal.reader import list_segments, open_segment
 

@@ -18,7 +18,6 @@ from weakref import WeakKeyDictionary
 
 from kudu_storage._native.rows import ColumnBlock, Snapshot
 from kudu_storage.common import hybrid_time
-from kudu_storage.embedded.backends.view import FixedRows
 from kudu_storage.embedded.directories.replicas import (
     OR_ALLOW_MISSING,
     ReplaySettings,
@@ -33,6 +32,7 @@ from kudu_storage.table.partition_pruner import Pruner
 from kudu_storage.table.predicates import Predicate
 from kudu_storage.table.rankings import Ranking
 from kudu_storage.table.sql.source import Moment, ReadPoint, Source
+from kudu_storage.tablet.backends.view import FixedRows
 from kudu_storage.tablet.scans.ranked_scan import RankedScan
 from kudu_storage.tablet.scans.read_ahead import in_any_order, in_order
 from kudu_storage.tablet.scans.scan_plan import ScanPlan

@@ -11,7 +11,6 @@ from typing import Any
 from kudu_storage._native.rows import ColumnBlock
 from kudu_storage.common.time_limits import limited
 from kudu_storage.common.times import Duration
-from kudu_storage.embedded.backends.local import LocalTabletBackend
 from kudu_storage.embedded.shared.guest_rows import GuestRows
 from kudu_storage.embedded.shared.link import GuestHandle
 from kudu_storage.errors import InvalidArgument, TabletClosed, TabletFailed, ViewOutdated
@@ -20,6 +19,7 @@ from kudu_storage.table.changes.iterator import ChangeStream, positive_seconds
 from kudu_storage.table.changes.rounds import Rounds
 from kudu_storage.table.key_ranges import WantedRange
 from kudu_storage.table.rankings import Ranking, key_direction
+from kudu_storage.tablet.backends.local import LocalTabletBackend
 from kudu_storage.tablet.scans.open_scan import OpenScan, Wanted
 from kudu_storage.tablet.scans.scanner import ScanRequest
 

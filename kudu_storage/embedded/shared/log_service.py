@@ -4,15 +4,8 @@ from typing import Any, Final
 
 from kudu_storage._native.wal import Entry, EntryIterator
 from kudu_storage.embedded.shared.service import AfterLog, Aside, GuestRequest, OwnerService
-from kudu_storage.errors import (
-    Collected,
-    InvalidArgument,
-    LogClosed,
-    NotYetWritten,
-    OutcomeUnknown,
-    WaitTimeout,
-)
-from kudu_storage.wal.log import Log
+from kudu_storage.errors import Collected, InvalidArgument, LogClosed, NotYetWritten, OutcomeUnknown, WaitTimeout
+from kudu_storage.wal.log import BaseLog
 
 # The members of Log that a guest may use by name. All but the last kind can be repeated.
 PROPERTIES: Final = ("durable", "first_index", "last", "may_have_lost_tail", "term")
@@ -101,6 +94,6 @@ class LogService(OwnerService):
 
 
 class _HeldAnchor:
-    def __init__(self, log: Log, index: int, owner: str) -> None:
+    def __init__(self, log: BaseLog, index: int, owner: str) -> None:
         self.anchor = log.anchor(index, owner)
         self.close = self.anchor.release

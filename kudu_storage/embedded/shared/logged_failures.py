@@ -10,11 +10,11 @@ from kudu_storage.errors import BadFormat
 from kudu_storage.schema.keys import encode_key
 from kudu_storage.schema.row_codec import RowOperation, decode_row_operations
 from kudu_storage.schema.schema import Schema
-from kudu_storage.wal.log import Log
+from kudu_storage.wal.log import BaseLog
 from kudu_storage.wal.reader import list_segments, open_listed
 
 
-def logged_failures(log: Log, op_id: OpId, batch: RowBatch) -> list[FailedRow] | None:
+def logged_failures(log: BaseLog, op_id: OpId, batch: RowBatch) -> list[FailedRow] | None:
     """Return the rejected rows of the write that holds `batch`, or None if the log does not have its COMMIT."""
     commit = _find_commit(log, op_id)
     if commit is None:
@@ -29,7 +29,7 @@ def logged_failures(log: Log, op_id: OpId, batch: RowBatch) -> list[FailedRow] |
             for number, status in failed]
 
 
-def _find_commit(log: Log, op_id: OpId) -> Any:
+def _find_commit(log: BaseLog, op_id: OpId) -> Any:
     # The search for these bytes spares the parsing of nearly all other batches.
     encoded_id = pb.OpId(term=op_id.term, index=op_id.index).SerializeToString()
     earlier = {facts.sequence for facts in log.segments()

@@ -41,6 +41,7 @@ _VALUES_BY_MODULE: Final = {
     "kudu_storage.table.changes.rounds": "Rounds",
     "kudu_storage.common.opid": "AppliedPoint OpId",
     "kudu_storage.errors": "_rebuild",
+    "kudu_storage.fs.object_stores.paths": "StoreAddress",
     "kudu_storage.schema.columns": "ColumnSchema",
     "kudu_storage.schema.partition": "PartitionSchema",
     "kudu_storage.schema.schema": "Schema",
@@ -53,6 +54,7 @@ _VALUES_BY_MODULE: Final = {
     "kudu_storage.table.scan_position": "ScanPosition",
     "kudu_storage.tablet.scans.scanner": "ScanRequest",
     "kudu_storage.wal.anchors": "AnchorInfo",
+    "kudu_storage.wal.archive_options": "ArchiveOptions",
     "kudu_storage.wal.consumer_positions": "ConsumerLag",
     "kudu_storage.wal.retention": "GcPlan GcResult KeptSegment Reason RetentionPolicy SegmentFacts",
 }

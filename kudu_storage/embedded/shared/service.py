@@ -9,7 +9,7 @@ from kudu_storage.embedded.shared.connection import Announce, UnixConnection
 from kudu_storage.embedded.shared.messages import ANNOUNCEMENT, FAILURE, encode
 from kudu_storage.errors import InvalidArgument, LogClosed, OutcomeUnknown, RequestWithdrawn, TabletClosed
 from kudu_storage.wal.anchors import Anchor
-from kudu_storage.wal.log import Log
+from kudu_storage.wal.log import BaseLog
 from kudu_storage.wal.options import ARCHIVE_TIMEOUT, FSYNC, check_archive
 
 Arguments = Mapping[str, Any]
@@ -79,7 +79,7 @@ class OwnerService:
 
     kind: ClassVar[str]
 
-    def __init__(self, key: str, log: Log) -> None:
+    def __init__(self, key: str, log: BaseLog) -> None:
         self.key = key
         self.log = log
         self.connections: set[UnixConnection] = set()
@@ -129,12 +129,12 @@ class OwnerService:
         own = self.log._backend.writable().options.archive
         wanted = check_archive(arguments.get("archive"), arguments.get("archive_timeout", ARCHIVE_TIMEOUT))
         if wanted is None:
-            return {} if own is None else own.arguments
+            return {} if own is None else {"archive": own}
         if own is None or not wanted.is_like(own):
             raise InvalidArgument(f"cannot use {wanted}, because another process shares the directory with "
                                   f"{own or 'no archive'}", path=self.log.path,
                                   advice="the same archive and archive_timeout, or close it in all processes first")
-        return wanted.arguments
+        return {"archive": wanted}
 
     def welcome(self, connection: UnixConnection) -> None:
         self.connections.add(connection)

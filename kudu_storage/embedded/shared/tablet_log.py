@@ -10,6 +10,7 @@ from kudu_storage.common.opid import OpId
 from kudu_storage.common.process.event_loop import current_loop
 from kudu_storage.common.sizes import parse_bytes, whole_number
 from kudu_storage.common.times import Duration
+from kudu_storage.embedded.log import Log
 from kudu_storage.embedded.shared import log_service
 from kudu_storage.embedded.shared.link import GuestHandle, OwnerLink
 from kudu_storage.embedded.shared.log_reading import GuestFollower, read_entries
@@ -20,7 +21,6 @@ from kudu_storage.errors import KuduStorageError, Unsupported, WaitTimeout
 from kudu_storage.wal.anchors import Anchor
 from kudu_storage.wal.asyncio_support import within
 from kudu_storage.wal.consumer_positions import ConsumerLag
-from kudu_storage.wal.log import Log
 from kudu_storage.wal.log.backend import LogBackend
 from kudu_storage.wal.log_batches import Part
 from kudu_storage.wal.options import FSYNC, LogOptions

@@ -11,14 +11,7 @@ from kudu_storage._native.tablet import FailedRow, message
 from kudu_storage.common.background.openings import wait_for_cancelled_openings
 from kudu_storage.common.limits import MIB
 from kudu_storage.common.opid import OpId
-from kudu_storage.embedded.backends.change_stream import TabletChangeStream
-from kudu_storage.embedded.backends.layout import DATA_DIRS_PER_TABLET
-from kudu_storage.embedded.backends.local import LocalTabletBackend
-from kudu_storage.embedded.backends.opening import create_local, open_local
-from kudu_storage.embedded.backends.options import check_options
-from kudu_storage.embedded.backends.which_tablet import choose, find
-from kudu_storage.embedded.expiry import passes  # noqa: F401  # A takeover at exit or in a thread must not import.
-from kudu_storage.embedded.expiry.ttl import Ttl
+from kudu_storage.embedded.log import Log
 from kudu_storage.embedded.shared.connection import UnixConnection
 from kudu_storage.embedded.shared.log_service import LogService
 from kudu_storage.embedded.shared.logged_failures import logged_failures
@@ -44,6 +37,14 @@ from kudu_storage.table.conditions import Cells, Condition
 from kudu_storage.table.key_ranges import WantedRange
 from kudu_storage.table.outcomes import with_verdicts
 from kudu_storage.table.result import Row
+from kudu_storage.tablet.backends.change_stream import TabletChangeStream
+from kudu_storage.tablet.backends.layout import DATA_DIRS_PER_TABLET
+from kudu_storage.tablet.backends.local import LocalTabletBackend
+from kudu_storage.tablet.backends.opening import create_local, open_local
+from kudu_storage.tablet.backends.options import check_options
+from kudu_storage.tablet.backends.which_tablet import choose, find
+from kudu_storage.tablet.expiry import passes  # noqa: F401  # A takeover at exit or in a thread must not import.
+from kudu_storage.tablet.expiry.ttl import Ttl
 from kudu_storage.tablet.scans.open_scan import OpenScan, Wanted
 from kudu_storage.tablet.scans.range_reads import read_short_range
 from kudu_storage.tablet.scans.scanner import ScanRequest
@@ -105,7 +106,8 @@ class TabletService(LogService):
         check_owner(roots)
         wait_for_cancelled_openings(directory)
         check_options(options, schema)      # The guest may run a later release.
-        open_tablet = functools.partial(open_local, cls, roots, None, options, before_scheduling=cls.anchor_for_guests)
+        open_tablet = functools.partial(open_local, cls, roots, None, options, face=Log,
+                                        before_scheduling=cls.anchor_for_guests)
         if (found := cls.find(directory, arguments)) is not None:
             return open_tablet(found, schema)
         if table_name is None and not arguments.get("must_create"):

@@ -149,8 +149,12 @@ DIVERGED: Final = _kind(_LOG, ".kudu-storage.diverged", _E.NONE, _L.OWNER, _FORM
 _STORE = Place.LOG | Place.ROOT
 BACKUP: Final = _kind(_STORE, ".kudu-storage.backup", _E.JSON, _L.NOTHING,
                       "The directory still opens, but is no longer a backup that the next one replaces.")
-RESTORED: Final = _kind(_STORE, ".kudu-storage.restored", _E.RECORD, _L.OWNER,
-                        "A repository takes the directory for another one, and no longer knows its original.")
+RESTORED: Final = _kind(_STORE, ".kudu-storage.restored", _E.RECORD, _L.NOTHING,
+                        "Only releases before 0.8.0 have written and read it.")
+STANDING: Final = _kind(_STORE, ".kudu-storage.standing", _E.RECORD, _L.OWNER,
+                        "The directory archives only if it is at the very end of the name that its path gives it.",
+                        _C.REPAIR)
+TURN_LOCK: Final = _kind(_STORE, ".kudu-storage.turn", _E.NONE, _L.NOTHING, "The next write makes it again.")
 KEY_ROTATION: Final = _kind(_STORE, "kudu-storage.key-rotation", _E.RECORD, _L.OWNER,
                             "A key rotation that has begun to change files cannot be finished, so the directory must "
                             "be restored.")
@@ -173,14 +177,14 @@ DATA_INSTANCE: Final = _kind(_ROOT, "data/block_manager_instance", _E.KUDU, _L.R
 UNFINISHED_BLOCKS: Final = _kind(_ROOT, "data/kudu-storage.unfinished", _E.CHECKED_LINES, _L.NOTHING,
                                  "The blocks that a crash has left stay until `fs check --repair`.")
 BLOCKS: Final = _kind(_ROOT, "data/*", _E.KUDU, _L.DATA,
-                      "The rowsets in these blocks are lost, unless the log goes back to its first operation.",
+                      "The rows of a bad page are lost, unless the log or a backup has them.",
                       _C.BACKUP | _C.RESTORE)
 _kind(_ROOT, "consensus-meta/*.pre_rewrite.*", _E.KUDU, _L.NOTHING, "It is what an operator has replaced.")
 CONSENSUS_METADATA: Final = _kind(_ROOT, "consensus-meta/*", _E.KUDU, _L.REPAIR,
                                   "It has the term, the vote and the peers, which only a sole replica can derive.",
                                   _C.BACKUP | _C.RESTORE)
 SUPERBLOCK: Final = _kind(_ROOT, "tablet-meta/*", _E.KUDU, _L.DATA,
-                          "The tablet must be restored, unless its log goes back to its first operation.",
+                          "The flushed rows are lost, unless the log or a backup has them.",
                           _C.BACKUP | _C.RESTORE)
 CLOCK_BOUND: Final = _kind(_ROOT, "clock-bound", _E.SLOTS, _L.OWNER,
                            "If the clock has gone back, a server may write into a snapshot that was already read.")
@@ -215,13 +219,18 @@ for _name, _encoding, _loss, _meaning in (
         ("kudu-storage.backups/*/packs/*", _E.DATA, _L.DATA, "The backups that need the pack are lost."),
         ("kudu-storage.backups/*/claims/*", _E.RECORD, _L.OWNER, "Expiry may make a running backup or restore fail."),
         ("kudu-storage.backups/*/choices/*", _E.RECORD, _L.OWNER, "A restore asks again which branch to follow."),
-        ("kudu-storage.backups/*/retired/*", _E.NONE, _L.OWNER, "A check reports a timeline that nothing needs."),
+        ("kudu-storage.backups/*/turns/*", _E.RECORD, _L.OWNER, "Any directory at the name's end may write next."),
+        ("kudu-storage.backups/*/timelines/*", _E.NONE, _L.DATA, "A restore lacks a table that no backup has."),
+        ("kudu-storage.backups/*/names/*", _E.NONE, _L.OWNER, "The backups under that name are not the service's."),
+        ("kudu-storage.backups/*/seat", _E.RECORD, _L.OWNER, "That name no longer stands for the service."),
+        ("kudu-storage.backups/*/retired/*", _E.NONE, _L.NOTHING, "Only releases before 0.8.0 have written it."),
         ("*/wal-*", _E.KUDU, _L.DATA, "Earlier backups can be restored only up to this segment."),
         ("*/keys/*", _E.KUDU, _L.OWNER, "The segments with this key need a backup that has it."),
         ("*/latest", _E.TEXT, _L.OWNER, "A loss of the newest archived segments cannot be noticed."),
         ("*/expired", _E.TEXT, _L.OWNER, "Expired segments look lost."),
         ("*/origin", _E.JSON, _L.OWNER, "The timeline's host, path and table are unknown."),
-        ("*/owner", _E.RECORD, _L.OWNER, "The directory that writes the timeline is unknown."),
+        ("*/owner", _E.RECORD, _L.OWNER, "The branch of the timeline is unknown."),
+        ("*/consumers", _E.RECORD, _L.OWNER, "Restored consumers begin at their positions in the backup."),
         ("*/chosen", _E.RECORD, _L.OWNER, "A restore asks again which branch to follow."),
         ("*/deleted", _E.RECORD, _L.OWNER, "A restore brings the deleted tablet back.")):
     _kind(Place.ARCHIVE, _name, _encoding, _loss, _meaning)

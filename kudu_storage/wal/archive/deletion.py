@@ -8,17 +8,21 @@ from kudu_storage.wal.archive.layout import DELETED, temporary_name
 from kudu_storage.wal.archive.owner import Claim
 from kudu_storage.wal.archive.stores import DirectoryStore
 from kudu_storage.wal.archive_record import ArchiveRecord
+from kudu_storage.wal.standing import Standing, root_of_log
 
 
 def record_deletion(log_directory: str, record: ArchiveRecord) -> bool:
     """Tell the archive that a log has just been deleted. Raises OSError.
 
-    Returns False if the timeline is absent or another directory's, and for a URL, whose credentials no file records.
+    Returns False for a copy of the directory that has archived it, and for a URL, whose credentials no file records.
     """
     if not (record.timeline and os.path.isabs(record.location)):
         return False
     store = DirectoryStore(record.location, Disk(), os.path.join(record.location, record.timeline))
-    if not Claim(store, log_directory, 0).owns(record.timeline):
+    standing = Standing.read(root := root_of_log(log_directory))
+    claim = Claim(store, log_directory, standing.branch, 0)
+    if not (claim.owns(record.timeline) and (standing.path == os.path.realpath(root) if standing.branch
+                                             else claim.has_begun(record.timeline))):
         return False
     store.replace(record.timeline, DELETED, temporary_name(DELETED, b""), encode_checked(now()))
     store.prepare(record.timeline)

@@ -4,6 +4,7 @@
     ARCHIVE/<tablet id>/keys/<digest>       an instance file with a wrapped server key, for an encrypted log
     ARCHIVE/<tablet id>/latest              the name and the writer of the last segment (latest.py)
     ARCHIVE/<tablet id>/origin              the log's host, path and table (log_origin.py)
+    ARCHIVE/<tablet id>/consumers           the positions of the log's consumers, if it has had any
     ARCHIVE/<tablet id>/expired             the name of the first segment that has not expired, if any has
     ARCHIVE/<tablet id>/deleted             when the tablet was deleted, if it was (deletion.py)
     ARCHIVE/<tablet id>.2/                  the second timeline, with the same layout
@@ -16,6 +17,7 @@ from typing import Final
 
 from kudu_storage.fs.files.key_providers import WrappedKey
 
+CONSUMERS: Final = "consumers"
 DELETED: Final = "deleted"
 EXPIRED: Final = "expired"
 UNFINISHED: Final = ".kudutmp"
@@ -33,14 +35,13 @@ def parse_timeline(name: str) -> tuple[str, int] | None:
     return None if found is None else (found[1], int(found[2] or 1))
 
 
+def tablet_id_of(timeline: str) -> str:
+    return timeline.partition(".")[0]
+
+
 def key_name(key: WrappedKey) -> str:
     """Return the name of a key's file in the directory `keys`."""
     return hashlib.sha256(f"{key.material.hex()}:{key.iv.hex()}:{key.version}".encode()).hexdigest()
-
-
-def notice_name(directory_id: str) -> str:
-    """Return the name of the file among a repository's backups that names the successor of a directory."""
-    return f"replaced.{hashlib.sha256(directory_id.encode()).hexdigest()[:32]}"
 
 
 def temporary_name(name: str, content_mark: bytes) -> str:

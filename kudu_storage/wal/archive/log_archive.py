@@ -8,7 +8,8 @@
 - Nothing is written to the recorded location while that lacks the archive, because it may be an empty mount point.
   Another location is a new archive.
 - After a gap, archiving goes on, so that rebuilds see the gap. It is an error, and stops log GC, until a reset.
-- A directory that has been replaced goes on in its own timeline, and reports that as an error.
+- A log under a name takes writes, and archives them, only by its directory's turn (turn.py).
+- The archive has no position of a consumer beyond its entries, because a restore uses the later indexes again.
 
 It holds no reference to the Log and takes none of its locks, so neither waits for the other.
 """
@@ -21,12 +22,14 @@ import os
 import time
 import weakref
 from collections.abc import Callable, Iterator
+from pathlib import Path
 from typing import Any, Final
 
 from kudu_storage._native.base import interruptible, uninterrupted
 from kudu_storage._native.wal import LogWriter
-from kudu_storage.common import hybrid_time
 from kudu_storage.common.background.deferred_logging import get_logger
+from kudu_storage.common.background.patience import within
+from kudu_storage.common.background.threads import sleep
 from kudu_storage.common.backoff import backoff_s
 from kudu_storage.common.disk_errors import disk_error
 from kudu_storage.common.process.forks import after_fork_in_child
@@ -43,22 +46,23 @@ from kudu_storage.fs.files.layout import segment_name
 from kudu_storage.fs.object_stores.paths import RemotePath
 from kudu_storage.wal.archive.archiver import Signal, process_archiver
 from kudu_storage.wal.archive.layout import parse_timeline
-from kudu_storage.wal.archive.owner import Claim, successor_of
+from kudu_storage.wal.archive.outline import Outline
+from kudu_storage.wal.archive.owner import Claim
 from kudu_storage.wal.archive.recognition import first_missing, is_recorded
 from kudu_storage.wal.archive.recorder import Recorder
 from kudu_storage.wal.archive.stores import DirectoryStore, ObjectStore, Store
 from kudu_storage.wal.archive.timelines import Timeline, choose_timeline
+from kudu_storage.wal.archive.unarchived import has_unarchived_writes
 from kudu_storage.wal.archive_options import ArchiveOptions
-from kudu_storage.wal.archive_port import ArchivePort
-from kudu_storage.wal.archive_record import ArchiveRecord
-from kudu_storage.wal.lineage import is_restored
+from kudu_storage.wal.archive_port import ArchivePort, TurnOf
+from kudu_storage.wal.archive_record import ArchiveRecord, recorded_facts
+from kudu_storage.wal.consumer_positions import consumer_files, consumer_names
 from kudu_storage.wal.log_directory import LogDirectory
 from kudu_storage.wal.log_recovery import sync_file
 from kudu_storage.wal.log_sync import syncing_segments
 from kudu_storage.wal.reader import Segment, list_segments, open_segment
-from kudu_storage.wal.repository_port import repository
 from kudu_storage.wal.retention import ArchiveFacts
-from kudu_storage.wal.way_out import is_embedded
+from kudu_storage.wal.standing import Standing, root_of_log
 
 _log = get_logger(__name__)
 PATIENCE_S: Final = 10.0        # how long close() waits for a store that makes no progress
@@ -67,6 +71,7 @@ _RETRY_FIRST_S: Final = 0.25
 _RETRY_MAX_S: Final = 10.0
 _WAIT_SLICE_S: Final = 0.1
 _SLEEP_S: Final = 0.005
+_SETTLING_S: Final = 0.05
 _LARGE_ARCHIVE_LOGS: Final = 64
 _LISTING_S: Final = 60.0
 
@@ -79,7 +84,6 @@ class _ArchivePlace:
         self._listing: tuple[float, dict[str, int]] = -math.inf, {}     # until when it is used, and its numbers
         self.progress_at = -math.inf
         self.given_up_at = -math.inf    # when a caller last waited long in vain
-        self.is_shut_down = False
 
     def highest_timeline(self, store: Store, tablet_id: str) -> int:
         """Return the highest number in a recent listing, or 0. The logs of a large archive share one listing."""
@@ -104,10 +108,11 @@ class LogArchive(ArchivePort):
 
     Args:
         is_synced: Whether the writer syncs the segments that it closes.
+        turn_of: Returns the turn of a directory that has a name.
     """
 
     def __init__(self, options: ArchiveOptions, directory: LogDirectory, tablet_id: str, writer: LogWriter, *,
-                 is_synced: bool) -> None:
+                 is_synced: bool, turn_of: TurnOf | None) -> None:
         if parse_timeline(tablet_id) != (tablet_id, 1):
             raise InvalidArgument(f"the tablet id {tablet_id!r} cannot name a directory of an archive",
                                   advice="32 hex digits")
@@ -119,7 +124,9 @@ class LogArchive(ArchivePort):
         self._archiver = process_archiver()
         self.place = _places.setdefault(options.target, _ArchivePlace())
         self._directory, self._tablet_id, self._is_synced = directory, tablet_id, is_synced
-        self._pid, self._opened_at = os.getpid(), hybrid_time.now()
+        self._pid = os.getpid()
+        assert turn_of is not None or not options.service
+        self._turn = turn_of(root_of_log(directory.path), options) if turn_of and options.service else None
         self._lock = _thread.RLock()        # Guards the next five, and is never held across I/O.
         self._writer = writer
         self._generation = 0                # It rises when the writer is given up, and when there is a new one.
@@ -134,7 +141,9 @@ class LogArchive(ArchivePort):
         self._timeline_generation = -1
         self._shared: set[int] = set()      # the segments that the timeline had when it was chosen
         self._lost_number = 0               # of the timeline in which a clone has just been first
-        self._is_introduced = False         # to the repository, as a copy or a restore
+        self._branch = ""                   # of the timeline
+        self._is_noted = False              # whether the name has the timeline
+        self._idle = 0, 0                   # a segment up to which none has a write, and the turns taken by then
         self._store: Store | None = None
         self._attempt_count = 0
         self._failure: tuple[int, KuduStorageError] | None = None       # of the last attempt, with its number
@@ -143,8 +152,17 @@ class LogArchive(ArchivePort):
         self._last_success: float | None = None
         self._failing_since: float | None = None
         self._replacement: KuduStorageError | None = None
+        self._positions_lock = _thread.RLock()      # Guards the next one, and is held while they are stored.
+        self._positions: tuple[str, dict[str, int]] | None = None       # what was last stored, and in which timeline
+        self._positions_at, self._has_had_consumers = time.monotonic(), False
 
     def start(self) -> None:
+        if self._turn is not None:
+            self._writer.admit = self._admit
+            if not self._turn.is_gated:
+                self._writer.is_admitted = True
+            self._turn.join(self, self.options)
+            self._has_had_consumers = bool(consumer_names(self._directory.path))
         self._record_location()
         self._recorder.look_for_gap()
         if not self._archiver.watch(self):
@@ -172,6 +190,73 @@ class LogArchive(ArchivePort):
         """Begin any work that is due, without waiting for the next poll."""
         if self._is_active and self._archiver.watch(self) and self.is_due(time.monotonic()):
             self._archiver.submit(self)
+
+    # -- the turn ------------------------------------------------------------------------------------------------------
+    def _admit(self) -> None:
+        def open_gate() -> None:
+            self._writer.is_admitted, self._replacement = True, None
+
+        assert self._turn is not None
+        self._turn.admit(open_gate)
+
+    @property
+    def answers(self) -> bool:
+        return self._writer.is_admitted
+
+    def bar(self) -> None:
+        self._writer.is_admitted = False
+
+    def archive_all(self) -> bool:
+        sleep(_SETTLING_S)      # for the appends that were admitted, and are not queued yet
+        with contextlib.suppress(KuduStorageError, OSError):
+            self._writer.flush(PATIENCE_S)
+            if LogArchive.catch_up(self, PATIENCE_S, rolls=True) is None:
+                self._store_positions()
+                return self._is_active and not has_unarchived_writes(Path(self._directory.path))
+        return False
+
+    def _branch_to_archive(self, generation: int, closed: int, *, verifies: bool) -> str | None:
+        """Return None if the closed segments wait for a write, which then takes the turn."""
+        if self._turn is None:
+            return ""
+        taken_count = self._turn.taken_count
+        branch, refusal = self._turn.branch_to_archive(Path(self._directory.path), verifies=verifies)
+        if refusal is not None and self._replacement is None:
+            self._replacement = refusal.with_traceback(None)
+            _log.warning("log %s: it takes no more writes: %s", self._directory.path, refusal)
+        if branch is None:
+            facts = recorded_facts(self._directory.path)
+            with self._lock:
+                self._require_generation(generation)
+                self._idle, self.archived = (closed, taken_count), facts.last_sequence if facts else 0
+        return branch
+
+    @property
+    def _settled(self) -> int:
+        """The last segment that is archived, or else waits for the directory to take its turn."""
+        sequence, taken_count = self._idle
+        return max(self.archived, sequence if self._turn is None or self._turn.taken_count == taken_count else 0)
+
+    def _store_positions(self) -> None:
+        """Archive the consumers' positions if they have changed. Raises OSError or CorruptionError."""
+        self._positions_at = time.monotonic()
+        if self._turn is None or self._replacement is not None:
+            return
+        with self._positions_lock:
+            files, record = consumer_files(self._directory.path), self._recorder.read()
+            self._has_had_consumers |= bool(files)
+            if not self._has_had_consumers or (parsed := parse_timeline(record.timeline)) is None \
+                    or not (next_index := _index_after(self._directory.path)):
+                return
+            positions = record.timeline, {name: min(file.number, next_index) for name, file in files.items()}
+            if positions != self._positions and self._turn.may_archive():
+                Timeline(self._open_store(), *parsed, None).note_positions(positions[1])
+                self._positions = positions
+
+    def _wait_for_positions(self, patience_s: float | None) -> None:
+        if self._turn is not None and self._writer.is_admitted and (
+                self._has_had_consumers or consumer_names(self._directory.path)):
+            within(patience_s, self._store_positions)
 
     # -- where it stands -----------------------------------------------------------------------------------------------
     @property
@@ -212,7 +297,8 @@ class LogArchive(ArchivePort):
         if not self._is_active or now < self._retry_at:
             return False
         closed, age_s = self._progress()
-        return closed > self.archived or self._is_overdue(age_s)
+        return closed > self._settled or self._is_overdue(age_s) or (
+            self._turn is not None and self._writer.is_admitted and self._is_overdue(now - self._positions_at))
 
     # -- waiting -------------------------------------------------------------------------------------------------------
     def flush(self, timeout_s: float | None, began: float, sleep: Callable[[float], object] | None) -> None:
@@ -223,6 +309,11 @@ class LogArchive(ArchivePort):
             sleep: Pauses the caller, if it must not block its thread.
         """
         deadline = math.inf if timeout_s is None else began + timeout_s
+        if self._turn is not None and not self._writer.is_admitted and self._replacement is None:
+            if not has_unarchived_writes(Path(self._directory.path)):
+                return
+            if Standing.read(self._turn.roots.wal_root).is_new_branch:
+                self._admit()
         if not self._wait_across_truncations(lambda: deadline, sleep, rolls=True):
             raise WaitTimeout(f"the log is not archived after {timeout_s:g} s", path=self.options.name,
                               advice="wait again; archiving goes on")
@@ -230,6 +321,7 @@ class LogArchive(ArchivePort):
             raise error
         if self._replacement is not None:
             raise copy.copy(self._replacement)
+        self._wait_for_positions(None if timeout_s is None else max(deadline - time.monotonic(), 0))
 
     def catch_up(self, patience_s: float, *, rolls: bool = False) -> KuduStorageError | None:
         """Wait for the closed segments while the store makes progress. Returns why some are not archived, or None."""
@@ -276,7 +368,7 @@ class LogArchive(ArchivePort):
         try:
             while True:
                 with self._lock:
-                    if self._generation == generation and self.archived >= wanted:
+                    if self._generation == generation and self._settled >= wanted:
                         return True
                     if self._generation > generation and self._is_active:
                         return False
@@ -306,12 +398,13 @@ class LogArchive(ArchivePort):
         """Stop before a truncation changes the log's files."""
         with uninterrupted, self._lock:
             self._generation += 1
-            self._is_active, self.archived = False, 0
+            self._is_active, self.archived, self._idle = False, 0, (0, 0)
 
     def resume(self, writer: LogWriter) -> None:
         """Go on after a truncation, with the log's new writer."""
         with uninterrupted, self._lock:
             self._generation += 1
+            writer.admit, writer.is_admitted, self._writer.admit = self._writer.admit, self._writer.is_admitted, None
             self._writer, self._closed_sequence, self._is_active = writer, writer.segment_progress[0], True
         self._wake_waiters()
         self.hurry()
@@ -320,12 +413,22 @@ class LogArchive(ArchivePort):
         """Archive all that is written, or log a warning, because the process may end without closing the log."""
         if self._is_active:
             self._archive_rest(rolls=True)
+            if self._turn is not None:
+                self._turn.finish(ends=self._ends_turn and not self._has_warned_of_rest)
+
+    @property
+    def _ends_turn(self) -> bool:
+        return self._writer.is_admitted or self._timeline is not None
 
     def _archive_rest(self, *, rolls: bool) -> None:
-        if (error := self.catch_up(PATIENCE_S, rolls=rolls)) is not None:
+        try:
+            if (error := self.catch_up(PATIENCE_S, rolls=rolls)) is not None:
+                raise error
+            self._wait_for_positions(PATIENCE_S)
+        except (KuduStorageError, OSError) as error:
             self._warn_of_rest(error)
 
-    def _warn_of_rest(self, error: KuduStorageError) -> None:
+    def _warn_of_rest(self, error: Exception) -> None:
         if not self._has_warned_of_rest:
             self._has_warned_of_rest = True
             _log.warning("log %s: closed with segments that are not archived, which the next open archives: %s",
@@ -338,16 +441,25 @@ class LogArchive(ArchivePort):
         if self._is_active and not self._archiver.may_wait:
             self._archiver.forget(self)
             self._archiver.submit(self)
+            self._leave_turn(has_rest=True)
             return
+        has_rest = True
         try:
             with interruptible:
                 if self._is_active:
                     self._archive_rest(rolls=False)
+                    has_rest = self._has_warned_of_rest
         finally:
             with uninterrupted, self._lock:
                 self._generation, self._is_active = -1, False
             self._archiver.forget(self)
             self._wake_waiters()
+            self._leave_turn(has_rest=has_rest)
+
+    def _leave_turn(self, *, has_rest: bool) -> None:
+        self._writer.admit = None
+        if self._turn is not None:
+            self._turn.leave(self, has_rest=has_rest, ends=self._ends_turn)
 
     # -- in the archiver's threads -------------------------------------------------------------------------------------
     def work(self) -> None:
@@ -360,9 +472,11 @@ class LogArchive(ArchivePort):
         try:
             closed, age_s = self._progress()
             # Older segments come first: log GC may have to make space for the footer.
-            if closed <= self.archived and self._is_overdue(age_s):
+            if closed <= self._settled and self._is_overdue(age_s):
                 writer.roll(closed + 1)
             self._archive_next(generation, self._progress()[0])
+            if self._writer.is_admitted and self._progress()[0] <= self._settled:
+                self._store_positions()
             self._note_success()
         except _Outdated:
             pass
@@ -373,15 +487,14 @@ class LogArchive(ArchivePort):
             self._wake_waiters()
 
     def _archive_next(self, generation: int, closed: int) -> None:
-        if closed <= self.archived:
+        if closed <= self._settled:
             return
-        if self.place.is_shut_down:
-            raise DiskError("the store cannot be used, because the program is exiting", path=self.options.name)
         if self._timeline is not None and self._timeline_generation == generation \
-                and not self._timeline.has(self.archived):
-            self._timeline_generation = -1      # The predecessor is gone, so look for a timeline again.
-        if self._timeline_generation != generation:
-            self._choose_timeline(generation, closed)
+                and (not self._timeline.has(self.archived)
+                     or self._branch_to_archive(generation, closed, verifies=False) != self._branch):
+            self._timeline_generation = -1      # The predecessor or the turn is gone, so look for a timeline again.
+        if self._timeline_generation != generation and not self._choose_timeline(generation, closed):
+            return
         assert self._timeline is not None
         if (sequence := self.archived + 1) <= closed:
             with self._local_segment(generation, sequence) as segment:
@@ -393,11 +506,11 @@ class LogArchive(ArchivePort):
                 self._lost_number = 0
                 if sequence == closed:
                     self._timeline.note_latest(segment)
-                    self._look_for_successor()
             self._set_archived(generation, sequence)
             self._last_success = time.time()
 
-    def _choose_timeline(self, generation: int, closed: int) -> None:
+    def _choose_timeline(self, generation: int, closed: int) -> bool:
+        """Return False if nothing is to be archived now."""
         sizes = {}
         for file in list_segments(self._directory.path):
             if file.sequence is not None and file.sequence <= closed:
@@ -415,7 +528,9 @@ class LogArchive(ArchivePort):
                 self._recorder.forget()
                 self._recorder.begin()
             record = self._recorder.read()
-        claim = Claim(store, self._directory.path, closed)
+        if (branch := self._branch_to_archive(generation, closed, verifies=True)) is None:
+            return False
+        claim = Claim(store, self._directory.path, branch, closed)
         self._require_generation(generation)
         timeline, shared = choose_timeline(
             store, self._tablet_id, self._directory.key, self.place.highest_timeline(store, self._tablet_id), sizes,
@@ -428,8 +543,7 @@ class LogArchive(ArchivePort):
         store.prepare(timeline.name)
         if timeline.name != record.timeline:
             timeline.note_origin(self._directory.path)
-        is_backed_up = self._introduce(is_copy=timeline.number > 1 and not (record.timeline
-                                                                            and claim.owns(record.timeline)))
+        is_backed_up = self._turn is not None and self._turn.has_begun_backup
         if shared is None and not is_backed_up and (timeline.number > 1 or min(sizes) > 1
                                                     or self._last_success is not None):
             _log.warning("log %s: it continues no timeline in its archive %s, so timeline %s begins with segment %d; "
@@ -438,23 +552,9 @@ class LogArchive(ArchivePort):
         if shared and min(sizes) not in shared:
             shared.update(range(min(sizes), min(timeline.first_unexpired(), max(shared))))
         self._timeline, self._timeline_generation, self._shared = timeline, generation, shared or set()
+        self._branch, self._is_noted = branch, False
         self._set_archived(generation, min(sizes) - 1, is_stored=False)
-
-    def _introduce(self, *, is_copy: bool) -> bool:
-        """Let the repository name and back up a copy or a restore, once. Returns whether it has just done so."""
-        path, was_introduced, self._is_introduced = self._directory.path, self._is_introduced, True
-        return not was_introduced and (is_copy or is_restored(path)) and is_embedded(path) \
-            and repository().introduce(path, self.options.target, self._opened_at, self._note_progress)
-
-    def _look_for_successor(self) -> None:
-        """Note whether the directory has been replaced. A store that refuses the question fails no archiving."""
-        with contextlib.suppress(OSError):
-            place, was_replaced = successor_of(self._open_store(), self._directory.path), self._replacement is not None
-            self._replacement = None if place is None else InvalidArgument(
-                f"the directory has been replaced by {place}, so a restore lacks the writes that it makes now",
-                path=self._directory.path, advice="stop this program, and move the directory away")
-            if self._replacement is not None and not was_replaced:
-                _log.warning("log %s: %s", self._directory.path, self._replacement)
+        return True
 
     def _open_store(self) -> Store:
         if self._store is None:
@@ -488,6 +588,9 @@ class LogArchive(ArchivePort):
         while sequence + 1 in self._shared:
             sequence, is_stored = sequence + 1, True
         if is_stored and self._timeline is not None:
+            if self._turn is not None and not self._is_noted:
+                self._turn.note_timeline(self._timeline.name, self._branch)
+                self._is_noted = True
             # Log GC may have removed a segment that was archived and recorded before.
             with self._recorder.lock, contextlib.suppress(NotFound), self._local_segment(generation, sequence) as last:
                 self._recorder.write(ArchiveRecord.up_to(last, self.options.name, self._timeline.name))
@@ -528,3 +631,14 @@ class LogArchive(ArchivePort):
         self._retry_at = time.monotonic() + backoff_s(_RETRY_FIRST_S, self._failure_count, _RETRY_MAX_S)
         self._failure_count += 1
         self._failure = self._attempt_count, error
+
+
+def _index_after(log_directory: str) -> int:
+    """Return the index after the last archived operation of a log, or 0 if that is unknown."""
+    facts = recorded_facts(log_directory)
+    with contextlib.suppress(NotFound):
+        for sequence in range(facts.last_sequence if facts else 0, 0, -1):
+            with open_segment(os.path.join(log_directory, segment_name(sequence))) as segment:
+                if last_index := Outline.of(segment).last_index:
+                    return last_index + 1
+    return 0

@@ -9,11 +9,9 @@ from google.protobuf.message import DecodeError
 
 from kudu_storage.common.protos import pb
 from kudu_storage.errors import KuduStorageError
-from kudu_storage.fs.files.checked_json import decode_checked
 from kudu_storage.fs.files.layout import INSTANCE, TABLET_META, WALS
 from kudu_storage.fs.instance import read_instance
 from kudu_storage.fs.superblock import read_superblock
-from kudu_storage.wal.lineage import RESTORED
 
 ORIGIN: Final = "origin"
 
@@ -21,9 +19,9 @@ ORIGIN: Final = "origin"
 class Origin(NamedTuple):
     """A log's directory when it began to use the timeline.
 
-    The server and the table are empty for a plain log, or if unknown. A restored tablet has a new id, so only
-    `restored_from`, the id of the original directory, relates it to that. `restored_at` is a hybrid time, or 0.
-    `extra_config` is the table's serialized configuration in hexadecimal, and empty if it is unknown.
+    The server and the table are empty for a plain log, or if unknown. `extra_config` is the table's serialized
+    configuration in hexadecimal, and empty if it is unknown. Only releases before 0.8.0 have recorded of which
+    directory this one is a restore, and the hybrid time of that.
     """
 
     path: str
@@ -39,10 +37,6 @@ class Origin(NamedTuple):
         """The name of an encrypted table is left out."""
         path = Path(log_directory)
         origin, root = cls(os.path.realpath(path), os.uname().nodename), path.parent.parent
-        with contextlib.suppress(FileNotFoundError):
-            data = ((root if path.parent.name == WALS else path) / RESTORED).read_bytes()
-            original, timestamp = decode_checked(data, lambda stored: (str(stored[0]), int(stored[2]))) or ("", 0)
-            origin = origin._replace(restored_from=original, restored_at=timestamp)
         if path.parent.name == WALS:
             with contextlib.suppress(KuduStorageError):     # The metadata may be in another root.
                 origin = origin._replace(server_uuid=read_instance(root / INSTANCE).uuid)

@@ -7,7 +7,7 @@ import errno
 import fcntl
 import os
 import posixpath
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from typing import Final, Protocol
 
 from kudu_storage._native.base import Disk, LockFile
@@ -19,6 +19,7 @@ from kudu_storage.fs.files.presence import is_dir, is_file
 from kudu_storage.fs.files.replacement import replacing
 from kudu_storage.fs.object_stores.paths import RemotePath
 from kudu_storage.wal.archive.layout import UNFINISHED
+from kudu_storage.wal.reader import Segment
 
 _log = get_logger(__name__)
 PIECE_BYTES: Final = MIB
@@ -27,6 +28,12 @@ Content = Callable[[], Iterable[bytes]]
 _LOOKUPS_MAX: Final = 16        # For more files than this, one listing is cheaper than a request for each,
 _LISTED_PER_LOOKUP: Final = 200     # unless the directory has this many times as many.
 _CHECKED_BYTES: Final = 256
+
+
+def pieces_of(segment: Segment) -> Iterator[tuple[int, bytes]]:
+    """Yield a segment's bytes as they are stored, in pieces with their offsets."""
+    for offset in range(0, segment.file_size, PIECE_BYTES):
+        yield offset, os.pread(segment.fd, PIECE_BYTES, offset)
 
 
 class Store(Protocol):
@@ -53,6 +60,9 @@ class Store(Protocol):
 
     def replace(self, directory: str, name: str, temporary: str, data: bytes, model: Permissions | None = None) -> None:
         """Replace a small file atomically. After a power loss it may be the previous one."""
+
+    def drop_claims(self, directory: str) -> None:
+        """Remove what a writer that was killed in add() has left, which would keep others from that name."""
 
 
 class DirectoryStore:
@@ -118,6 +128,9 @@ class DirectoryStore:
     def replace(self, directory: str, name: str, temporary: str, data: bytes, model: Permissions | None = None) -> None:
         path, temporary = (os.path.join(self._root, directory, one) for one in (name, temporary))
         self._write(path, temporary, lambda: [data], model, is_exclusive=False)
+
+    def drop_claims(self, directory: str) -> None:
+        """Do nothing: the directory's lock has ended with its process."""
 
     def _create(self, path: str, temporary: str, content: Content, model: Permissions | None) -> bool:
         """On NFS, the directory's lock does not exclude other machines."""
@@ -232,3 +245,8 @@ class ObjectStore:
 
     def replace(self, directory: str, name: str, temporary: str, data: bytes, model: Permissions | None = None) -> None:
         (self._root / directory / name).write_bytes(data)
+
+    def drop_claims(self, directory: str) -> None:
+        for claim in (self._root / directory / UNFINISHED).iterdir():
+            with contextlib.suppress(DiskError):
+                claim.unlink()

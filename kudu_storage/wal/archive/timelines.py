@@ -18,16 +18,17 @@ from google.protobuf.message import DecodeError
 from kudu_storage.common.limits import SEGMENT_HEADER_BYTES_MAX
 from kudu_storage.common.protos import pb
 from kudu_storage.errors import CorruptionError, DiskError, MissingKey
+from kudu_storage.fs.files.checked_json import encode_checked
 from kudu_storage.fs.files.encryption import HEADER_BYTES, MAGIC, FileCipher, apply_cipher, content_offset
 from kudu_storage.fs.files.layout import ARCHIVED_KEYS, segment_name, segment_sequence
 from kudu_storage.fs.files.permissions import Permissions
 from kudu_storage.fs.files.server_keys import DirectoryKey
 from kudu_storage.fs.instance import Instance, instance_bytes
 from kudu_storage.wal.archive.latest import LATEST, Latest, parse_latest
-from kudu_storage.wal.archive.layout import EXPIRED, key_name, temporary_name, timeline_name
+from kudu_storage.wal.archive.layout import CONSUMERS, EXPIRED, key_name, temporary_name, timeline_name
 from kudu_storage.wal.archive.log_origin import ORIGIN, Origin
 from kudu_storage.wal.archive.owner import OWNER, Claim
-from kudu_storage.wal.archive.stores import PIECE_BYTES, Store
+from kudu_storage.wal.archive.stores import Store, pieces_of
 from kudu_storage.wal.archive.verification import require_intact
 from kudu_storage.wal.reader import HEADER_MAGIC, MAGIC_AND_LENGTH_BYTES, Segment, is_segment_name
 from kudu_storage.wal.segment_writers import continues, writer_of
@@ -114,9 +115,9 @@ class Timeline:
         Raises CorruptionError.
         """
         def content() -> Iterator[bytes]:
-            for offset in range(0, segment.file_size, PIECE_BYTES):
+            for _, piece in pieces_of(segment):
                 note_progress()
-                yield os.pread(segment.fd, PIECE_BYTES, offset)
+                yield piece
 
         require_intact(segment, self.tablet_id, note_progress)
         model = Permissions.of(segment.fd)
@@ -135,8 +136,13 @@ class Timeline:
         self._store.replace(self.name, LATEST, temporary_name(LATEST, b""), data, Permissions.of(segment.fd))
 
     def note_origin(self, log_directory: str) -> None:
-        data = Origin.of(log_directory, is_encrypted=self._key is not None).to_bytes()
-        self._store.replace(self.name, ORIGIN, temporary_name(ORIGIN, data), data)
+        if not self._store.sizes(self.name, [ORIGIN]):
+            data = Origin.of(log_directory, is_encrypted=self._key is not None).to_bytes()
+            self._store.replace(self.name, ORIGIN, temporary_name(ORIGIN, data), data)
+
+    def note_positions(self, positions: dict[str, int]) -> None:
+        self._store.replace(self.name, CONSUMERS, temporary_name(CONSUMERS, b""), encode_checked(positions))
+        self._store.prepare(self.name)
 
     def _add_key(self, model: Permissions) -> None:
         """Clones need not exclude each other here, because the name is a digest of the content."""
@@ -208,7 +214,7 @@ def choose_timeline(store: Store, tablet_id: str, key: DirectoryKey | None, know
     Args:
         known_number: The highest number that an earlier listing of the archive has shown, or 0.
         sizes, open_local: As for `Timeline.shared_with()`.
-        claim: Makes the timeline that of the log's directory. Those of other directories are passed over.
+        claim: Makes the timeline that of the log's branch. Those of other branches are passed over.
         above: Timelines up to this number are left to a clone of the log.
     """
     unused = next(timeline for number in itertools.count(max(known_number, above) + 1)
@@ -216,12 +222,12 @@ def choose_timeline(store: Store, tablet_id: str, key: DirectoryKey | None, know
     existing = [Timeline(store, tablet_id, number, key) for number in range(unused.number - 1, above, -1)]
     for timeline in existing:
         shared = timeline.shared_with(sizes, open_local)
-        if shared is not None and claim.take(timeline.name, is_empty=False):
+        if shared is not None and claim.take(timeline.name):
             return timeline, shared
         if claim.owns(timeline.name):       # An older one may seem to fit, although it has truncated operations.
             break
     for number in range(existing[0].number if existing else unused.number, unused.number + _RIVALS_MAX):
         timeline = Timeline(store, tablet_id, number, key)
-        if timeline.is_empty() and claim.take(timeline.name, is_empty=True):
+        if timeline.is_empty() and claim.take(timeline.name):
             return timeline, None
     raise DiskError(f"other copies of the log keep taking each new timeline of {tablet_id}")

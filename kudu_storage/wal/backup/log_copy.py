@@ -18,7 +18,7 @@ from kudu_storage.wal.backup.pinned_log import PinnedLog, PinnedSegment, SourceC
 from kudu_storage.wal.backup.transfer import Reader, Transfer
 from kudu_storage.wal.consumer_positions import consumer_path
 from kudu_storage.wal.find_operation import find_operation
-from kudu_storage.wal.lineage import directory_id, read_truncations
+from kudu_storage.wal.lineage import read_truncations
 from kudu_storage.wal.log_files import format_details
 from kudu_storage.wal.log_inspection import surveyed
 from kudu_storage.wal.manifest import MANIFEST_NAME, encode_manifest, read_log_manifest, record_failed_sync
@@ -27,6 +27,7 @@ from kudu_storage.wal.reader import Segment, SegmentFile, list_segments, open_se
 from kudu_storage.wal.report import error_class
 from kudu_storage.wal.segment_check import SegmentCheck
 from kudu_storage.wal.short_runs import ANCHORED_NAME
+from kudu_storage.wal.standing import branch_of
 
 
 class _Staged(NamedTuple):
@@ -155,21 +156,20 @@ class LogCopy:
         removed = {writer_id for cut in read_truncations(log.directory) for writer_id in cut.writer_ids
                    if writer_id and cut.has_removed(writer_id, log.last.index + 1)}
         return LogEnd(log.last, log.timestamp, log.segments[-1].segment.sequence if log.segments else 0,
-                      fingerprint(self.directory), found.end.writer_id, directory_id(log.directory),
+                      fingerprint(self.directory), found.end.writer_id, branch_of(log.directory),
                       tuple(sorted(removed)))
 
     def require_previous_end(self, log: PinnedLog) -> None:
         """Raise InvalidArgument if the copy shows that the source lacks the previous backup's last operation.
 
-        Only a truncation in the directory that was backed up excuses that.
+        Only a recorded truncation excuses that.
         """
         previous = self._destination.previous
         if previous is None or (end := previous.logs.get(self._name)) is None:
             return
-        if end.directory_id in ("", directory_id(log.directory)) and any(
-                cut.has_removed(end.writer_id, end.last.index) if end.directory_id
-                else cut.kept_index < end.last.index <= cut.last_index and cut.timestamp > end.timestamp
-                for cut in read_truncations(log.directory)):
+        if any(cut.has_removed(end.writer_id, end.last.index) if end.writer_id
+               else cut.kept_index < end.last.index <= cut.last_index and cut.timestamp > end.timestamp
+               for cut in read_truncations(log.directory)):
             return
         found = find_operation((file.path for file in reversed(list_segments(self.directory))), end.last.index)
         is_other = found is not None and (found[0] != end.last.term or found[1] > end.timestamp)
@@ -181,8 +181,7 @@ class LogCopy:
     def _has_replaced(self, log: PinnedLog, end: LogEnd) -> bool:
         """Return whether a plain log has gone on past the previous backup, with entries that replace operations."""
         return self._name == "." and log.last.term > end.last.term and bool(log.segments) \
-            and log.segments[-1].segment.sequence >= end.sequence \
-            and end.directory_id in ("", directory_id(log.directory))
+            and log.segments[-1].segment.sequence >= end.sequence
 
     def _verify_segment(self, pinned: PinnedSegment) -> None:
         with open_segment(os.path.join(self.directory, os.path.basename(pinned.segment.path))) as segment:

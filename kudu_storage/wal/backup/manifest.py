@@ -25,7 +25,7 @@ _SAMPLE_BYTES: Final = 4096
 class LogEnd(NamedTuple):
     """A log's last operation, the highest timestamp in its segment, the last segment, and the log's fingerprint().
 
-    `writer_id` wrote that segment, and `directory_id` is the source's (wal/lineage.py). `removed_writer_ids` have
+    `writer_id` wrote that segment, and `directory_id` is the source's branch, or empty. `removed_writer_ids` have
     written a next operation that was truncated away, which an archive may not know yet. Release 0.5.0 records none.
     """
 

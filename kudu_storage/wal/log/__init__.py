@@ -1,23 +1,21 @@
-"""`kudu_storage.Log`, the write-ahead log: append, read, anchor, truncate and log GC. Only its archive opens sockets.
+"""An open write-ahead log: append, read, anchor, truncate and log GC. Only its archive opens sockets.
 
-`Log` checks the arguments, and its backend does the work: backend.py has the interface, and local.py, shared.py and
-read_only.py implement it. The hot paths are native (core.pyx writes, segment.pyx reads). A Log is thread-safe. Nothing
+`BaseLog` checks the arguments, and its backend does the work: backend.py has the interface, and local.py, shared.py and
+read_only.py implement it. The hot paths are native (core.pyx writes, segment.pyx reads). A log is thread-safe. Nothing
 is acknowledged before it is as durable as `durability` requires.
 
-Sharing, archives, backups, the scrub and asyncio are imported where they are used, so that other logs start faster.
+Archives, backups, the scrub and asyncio are imported where they are used, so that other logs start faster.
 """
-import contextlib
 import os
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from functools import partial
+from pathlib import Path
 from types import TracebackType
-from typing import Any, Final, NoReturn, Self
-lazy from datetime import timedelta
+from typing import Any, Self
 
 lazy from google.protobuf.message import EncodeError
 
-from kudu_storage._native.base import Disk, may_yield, payload_list, uninterrupted
+from kudu_storage._native.base import may_yield, payload_list
 from kudu_storage._native.wal import (
     Append,
     Entry,
@@ -29,81 +27,36 @@ from kudu_storage._native.wal import (
     seconds_of,
 )
 from kudu_storage.common.background.blocking import close_in_thread, withdrawable
-from kudu_storage.common.background.openings import open_in_thread, wait_for_cancelled_openings
-from kudu_storage.common.limits import MIB
 from kudu_storage.common.opid import OpId
-from kudu_storage.common.shortages import is_shortage
 from kudu_storage.common.sizes import whole_number
 from kudu_storage.common.times import Duration
-from kudu_storage.errors import (
-    BadFormat,
-    CorruptionError,
-    DiskError,
-    InvalidArgument,
-    LogClosed,
-    MissingKey,
-    WrongType,
-)
-from kudu_storage.fs.files.key_providers import provider_of
-from kudu_storage.fs.files.layout import tablet_id_by_path
-from kudu_storage.fs.roots import single_root
+from kudu_storage.errors import BadFormat, InternalError, InvalidArgument, WrongType
 from kudu_storage.schema.schema import Schema
 from kudu_storage.wal.anchors import Anchor, AnchorRegistry
 from kudu_storage.wal.asyncio_support import line_appender
 from kudu_storage.wal.blocking_waits import with_room
 from kudu_storage.wal.consumer_positions import ConsumerLag
 from kudu_storage.wal.log.backend import LogBackend
-from kudu_storage.wal.log.local import LocalBackend
 from kudu_storage.wal.log_batches import Maker, Part, entry_bytes
-from kudu_storage.wal.log_directory import LogDirectory, default_disk, directory_path, ensure_directory
-from kudu_storage.wal.log_files import heal, record_format, verdict_of
-from kudu_storage.wal.log_index import remove_encrypted
-from kudu_storage.wal.log_key import key_of_locked_log, unlock_log
-from kudu_storage.wal.log_recovery import INDEX_MAX, begun_behind, recover
-from kudu_storage.wal.options import (
-    ARCHIVE_TIMEOUT,
-    check_archive,
-    check_log_options,
-    check_scrub,
-    check_shared,
-    check_types,
-)
-from kudu_storage.wal.repository_port import check_restoring, repository
-from kudu_storage.wal.retention import GcPlan, GcResult, RetentionPolicy, SegmentFacts
-from kudu_storage.wal.segment_header import OPAQUE_SCHEMA, SegmentHeader, schema_fields
-from kudu_storage.wal.segment_writers import SegmentWriter
+from kudu_storage.wal.log_recovery import INDEX_MAX
+from kudu_storage.wal.retention import GcPlan, GcResult, SegmentFacts
+from kudu_storage.wal.segment_header import schema_fields
 from kudu_storage.wal.tail_reader import EntryFollower
 lazy from kudu_storage.common.backup_results import BackupResult, Progress
+lazy from kudu_storage.wal.archive_options import ArchiveOptions
+lazy from kudu_storage.wal.archive_port import TurnPort
 lazy from kudu_storage.wal.backup.plain_log import back_up_log
 lazy from kudu_storage.wal.consumer import Consumer
-lazy from kudu_storage.wal.log.read_only import ReadOnlyBackend
-lazy from kudu_storage.wal.log.shared import SharedBackend
-lazy from kudu_storage.wal.shared.files import Opening
-lazy from kudu_storage.wal.tools.repair_steps import advise_log
-
-__all__ = ["Log", "check_log_options"]
-
-_TABLET_ID_CHARACTERS_MAX: Final = 256
 
 
-@contextlib.contextmanager
-def _advising(directory: str) -> Iterator[None]:
-    """Let an error that stops a plain log name its way out. A tablet or a replica gives its own advice."""
-    try:
-        yield
-    except (CorruptionError, MissingKey, DiskError) as error:
-        if tablet_id_by_path(directory) is None and not is_shortage(error):
-            advise_log(error, directory)
-        raise
-
-
-class Log(LogAppender):
-    """A write-ahead log in Kudu's format, stored in one directory. Open or create one with `Log.open()`.
-
-    Unless it is shared, it belongs to the process that opened it: in a forked child, its methods raise LogClosed.
-    """
+class BaseLog(LogAppender):
+    """The methods of `kudu_storage.Log`, apart from its opening. Replicas and tools get one from opening.py."""
 
     anchors: AnchorRegistry
+
+    @staticmethod
+    def _turn_of(root: Path, options: ArchiveOptions) -> TurnPort:
+        raise InternalError("only a log that a program has opened can have a name in a repository", path=str(root))
 
     def __init__(self, backend: LogBackend) -> None:
         self._backend, self._path = backend, backend.path
@@ -111,141 +64,7 @@ class Log(LogAppender):
         self._find: Callable[[int], Entry | None] = lambda index: None
         backend.attach(self)
 
-    # -- opening and closing -------------------------------------------------------------------------------------------
-    @classmethod
-    def open(cls, path: str | os.PathLike[str], *, create: bool = False, durability: str = "fsync",
-             segment_size: int | str = 8 * MIB, compression: str = "lz4", queue_size: int | str = 4 * MIB,
-             cache_size: int | str = 16 * MIB, retention: RetentionPolicy | None = None, tablet_id: str | None = None,
-             schema: Schema | None = None, schema_version: int = 0, begin: OpId | None = None,
-             disk: Disk | None = None, read_only: bool = False, auto_gc: bool = False,
-             when_full: str = "raise", shared: bool = False, key: bytes | None = None,
-             archive: str | os.PathLike[str] | None = None,
-             archive_timeout: float | str | timedelta | None = ARCHIVE_TIMEOUT, timeout: Duration | None = None,
-             scrub: float | str | timedelta | None = None, scrub_rate: int | str | None = None,
-             zero_ahead: bool = True, restore_if_missing: bool = False) -> Log:
-        """Open a log for appending and reading.
-
-        Args:
-            path: The log's directory.
-            create: Create the directory and the log if they do not exist.
-            durability: "fsync" acknowledges after a sync, and "os" once the kernel has the data. "interval:50ms" is
-                like "os", with a sync at that interval.
-            segment_size: Bytes, or a string such as "16KiB"; from 16 KiB to 1 GiB.
-            compression: The codec of new segments: "lz4", "snappy", "zlib" or "none".
-            queue_size: The limit on appended but unwritten data. See `when_full`.
-            cache_size: The limit on recent entries kept in memory.
-            retention: The policy for what `gc()` keeps.
-            tablet_id: 32 hexadecimal digits. The log of another tablet is rejected. Defaults to the existing log's id,
-                or a new one.
-            schema, schema_version: The tablet's schema, with column ids, for the headers of new segments. Defaults to
-                that of the last segment; a new log gets one that suits opaque entries.
-            begin: The OpId after which an empty log begins, such as that of a snapshot. It is not persisted until there
-                is an entry. Defaults to 0.0.
-            disk: The `kudu_storage.fs.Disk` that all writes go through. Defaults to a new one.
-            read_only: Open a fixed view of the files, which `refresh()` updates. It writes nothing and takes no lock,
-                so another process may write the log meanwhile. Of the other options, only `tablet_id` and `key`
-                apply.
-            auto_gc: Run `gc()` once a second, in a thread, and when opening if brief openings have left many segments.
-            when_full: What appending does if the queue is full: "raise" LogBackpressure, or "wait" for room.
-            shared: Let up to 4,096 processes of this machine open the log at once, also across a fork. All of them
-                must pass it, and the same `durability`.
-            key: 32 secret bytes with which a new log is encrypted. It then needs them each time.
-            archive: A directory, or an s3://, gs:// or hdfs:// URL, to which each closed segment is copied before log
-                GC may remove it. An opening that omits it later warns, and keeps what is not archived. See
-                `reset_archive()`.
-            archive_timeout: The time after which a segment with entries is closed, so that a quiet log is archived
-                too: seconds, or an age such as "5min". None means no bound.
-            timeout: With `shared`, the seconds to wait for another process, at least two; None means no limit.
-            scrub: Verify all closed segments on the disk this often, in a thread: seconds, an age such as "7d", or True
-                for a week. `stats()["scrub"]` has the results.
-            scrub_rate: The bytes that the scrub reads per second; 8 MiB by default.
-            zero_ahead: Write zeros ahead of small appends. That makes them and their syncs cheaper on ext4, but can
-                double the bytes that the disk writes. For a fast log with durability "os", a thread writes them if the
-                process has two cores. In a shared log, it applies to this process's appends.
-            restore_if_missing: If the directory is missing or empty, restore its latest state from `archive`, where it
-                has the last part of `path` as its name. It then replaces all other directories of that name. `create`
-                applies only if the archive lacks the name; one that cannot be reached is an error, and so is a
-                directory that has been replaced. Of several processes, one restores and the others wait.
-
-        Raises:
-            NotFound: There is no log at `path`, and `create` is false.
-            MissingKey, WrongKey: The log is encrypted, and `key` is not its key.
-            LogLocked: The log is already open for writing, and not both openings are shared.
-            CorruptionError: The log is corrupt before its last intact entry.
-            InvalidArgument: An option is invalid, or the log belongs to another tablet.
-            DiskError: The log's files cannot be read or written.
-            WaitTimeout: The timeout has expired.
-        """
-        place = directory_path(path)
-        wait_for_cancelled_openings(place)
-        check_types(read_only=(read_only, bool))
-        check_shared(shared, read_only=read_only, disk=disk, timeout=timeout)
-        check_restoring(restore_if_missing, archive)
-        provider = provider_of(key)
-        if read_only:
-            if create or begin is not None:
-                raise InvalidArgument("cannot create a log with read_only=True", path=place,
-                                      advice="open an existing log, or leave out read_only=True")
-            if auto_gc:
-                raise InvalidArgument("a log with read_only=True cannot run log GC", path=place)
-            check_archive(archive, archive_timeout, read_only=True)
-        options = check_log_options(durability=durability, segment_size=segment_size, compression=compression,
-                                    queue_size=queue_size, cache_size=cache_size, retention=retention, auto_gc=auto_gc,
-                                    when_full=when_full, archive=archive, archive_timeout=archive_timeout,
-                                    scrub=check_scrub(scrub, scrub_rate, read_only=read_only), zero_ahead=zero_ahead)
-        if read_only:
-            check_types(tablet_id=(tablet_id, str))
-            with _advising(place):
-                unlock_log(place, provider)
-                verdict_of(place)
-                return ReadOnlyLog(ReadOnlyBackend(place, None if tablet_id is None else tablet_id.encode()))
-        check_types(tablet_id=(tablet_id, str), schema=(schema, Schema), disk=(disk, Disk))
-        if tablet_id is not None and not (tablet_id.isascii() and tablet_id.isprintable()
-                                          and 0 < len(tablet_id) <= _TABLET_ID_CHARACTERS_MAX):
-            raise InvalidArgument("tablet_id is not a valid tablet id", advice="32 hex digits")
-        if restore_if_missing and options.archive is not None:
-            return repository().open_restored(partial(
-                cls.open, path, create=create, durability=durability, segment_size=segment_size,
-                compression=compression, queue_size=queue_size, cache_size=cache_size, retention=retention,
-                tablet_id=tablet_id, schema=schema, schema_version=schema_version, begin=begin, disk=disk,
-                auto_gc=auto_gc, when_full=when_full, shared=shared, key=key, archive=archive,
-                archive_timeout=archive_timeout, timeout=timeout, scrub=scrub, scrub_rate=scrub_rate,
-                zero_ahead=zero_ahead), single_root(place), options.archive.target, key, seconds_of(timeout))
-        given_schema = schema_fields(schema or OPAQUE_SCHEMA, schema_version)
-        disk = default_disk(place) if disk is None else disk
-        ensure_directory(place, create, disk)
-        if shared:
-            opening = Opening(os.path.realpath(place), options, create, tablet_id,
-                              None if schema is None else given_schema, schema_version, begin, key)
-            with _advising(place):
-                return SharedLog(place, opening, seconds_of(timeout))
-        directory: LogDirectory | None = None
-        try:
-            with uninterrupted:
-                directory = LogDirectory(place, create, disk)
-            with _advising(place):
-                heal(place, disk, create=create)
-                directory.key = key_of_locked_log(place, provider, disk)
-                recovered = recover(place, disk, tablet_id=tablet_id.encode() if tablet_id else None, is_brief=True)
-            record_format(place, disk)
-            if directory.key is not None:
-                remove_encrypted(place, disk)
-            recovered = begun_behind(begin, place, recovered)
-            header = SegmentHeader(
-                recovered.tablet_id or (tablet_id or os.urandom(16).hex()).encode(), options.codec,
-                recovered.schema if schema is None and recovered.schema is not None else given_schema,
-                SegmentWriter.after(recovered.sequence, recovered.writer))
-            return cls(LocalBackend(directory, options, header, recovered))
-        except BaseException:
-            if directory is not None:
-                directory.close()
-            raise
-
-    @classmethod
-    async def aopen(cls, path: str | os.PathLike[str], **options: Any) -> Log:
-        """Like `open()`, with the same options, but without blocking the event loop. Cancelling closes the log."""
-        return await open_in_thread(path, lambda: cls.open(path, **options))
-
+    # -- closing -------------------------------------------------------------------------------------------------------
     def refresh(self) -> None:
         """Update a log opened with `read_only=True` to see later appends. A writable log always sees them."""
         self._backend.refresh()
@@ -592,7 +411,7 @@ class Log(LogAppender):
 
     def _consumer_position(self, name: str, from_index: int | None) -> int:
         backend = self._backend.writable()
-        backend.require_open()
+        backend.admit()         # An outdated directory would deliver entries that another has committed.
         if isinstance(from_index, int) and from_index > backend.writer.written_index + 1:
             backend.flush()     # `last` counts unacknowledged entries, which no position may pass.
         return backend.consumer_position(name, from_index)
@@ -632,7 +451,9 @@ class Log(LogAppender):
                 It is also raised as by `flush()`, before anything is removed.
             LogPoisoned: A write or sync failed. Reopen the log.
         """
-        self._backend.writable("truncate_after()").truncate_after(whole_number(index, "the index of an entry"))
+        backend, index = self._backend.writable("truncate_after()"), whole_number(index, "the index of an entry")
+        backend.admit()
+        backend.truncate_after(index)
 
     # -- backups and the archive ---------------------------------------------------------------------------------------
     def backup(self, path: str | os.PathLike[str], *, progress: Progress | None = None) -> BackupResult:
@@ -698,49 +519,6 @@ class Log(LogAppender):
         backend.require_directory()
         if backend.archive is not None:
             backend.archive.reset()
-
-
-class ReadOnlyLog(Log):
-    """What `Log.open(read_only=True)` returns. It refuses these calls before it looks at their arguments."""
-
-    def append_many(self, *arguments: Any, **options: Any) -> NoReturn:
-        raise self._backend.refusal("append_many()")
-
-    def aappend(self, *arguments: Any, **options: Any) -> NoReturn:
-        raise self._backend.refusal("aappend()")
-
-    def aappend_many(self, *arguments: Any, **options: Any) -> NoReturn:
-        raise self._backend.refusal("aappend_many()")
-
-    def consumer(self, *arguments: Any, **options: Any) -> NoReturn:
-        raise self._backend.refusal("consumer()")
-
-
-class SharedLog(Log):
-    """What `Log.open(shared=True)` returns. It can be pickled, and a task's wait for another process can end."""
-
-    _backend: SharedBackend
-
-    def __init__(self, path: str, opening: Opening, timeout_s: float | None = None) -> None:
-        super().__init__(SharedBackend(path, opening, timeout_s))
-
-    def __reduce_ex__(self, protocol: Any) -> tuple[Any, ...]:
-        if self._closed:
-            raise LogClosed("the log is closed", path=self._path)
-        if self._backend.opening.key is not None:
-            raise WrongType("an encrypted log cannot be pickled, because the pickle would hold its key",
-                            advice="open it in the other process")
-        return SharedLog, (self.path, self._backend.opening)
-
-    @property
-    def anchors(self) -> AnchorRegistry:        # type: ignore[override]
-        return self._backend.writable().anchors
-
-    async def alast(self, *, timeout: Duration | None = None) -> OpId:
-        return await self._backend.writable().alast(timeout=timeout)
-
-    def _close_for_task(self, timeout: Duration | None, *, is_quiet: bool) -> None:
-        self._backend.close_for_task(timeout, is_quiet=is_quiet)
 
 
 def _serialised(message: Any) -> bytes:

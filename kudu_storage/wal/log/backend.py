@@ -252,6 +252,12 @@ class WritableBackend(FileBackend):
             finally:
                 self._changing = False
 
+    def admit(self) -> None:
+        """Take the directory's turn in its repository, as an append does, before another kind of change."""
+        self.require_open()
+        if (admit := self.writer.admit) is not None and not self.writer.is_admitted:
+            admit()
+
     def require_directory(self) -> None:
         """Raise LogPoisoned if the directory is gone or is now another log's, DiskError if unknown.
 
@@ -376,7 +382,7 @@ class WritableBackend(FileBackend):
     @contextlib.contextmanager
     def idle_consumer(self, name: str) -> Iterator[None]:
         """Within the block, nothing reads the consumer, and neither log GC nor a truncation runs."""
-        self.require_open()
+        self.admit()
         path = consumer_path(self.path, name)
         with self.mutex:
             self.require_open()
@@ -401,6 +407,7 @@ class WritableBackend(FileBackend):
             self.require_directory()
             return self.reading.truncations.count == count
 
+        self.admit()
         while True:
             count = self.require_entry(index, timestamp)
             if self.positions.commit(name, index + 1, is_current):

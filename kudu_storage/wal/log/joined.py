@@ -211,7 +211,7 @@ class JoinedBackend(WritableBackend):
 
     @contextlib.contextmanager
     def idle_consumer(self, name: str) -> Iterator[None]:
-        self.require_open()
+        self.admit()
         with self._files.locks.holding(Lock.RETENTION), super().idle_consumer(name):
             yield
 
@@ -284,7 +284,7 @@ def _new_writer(files: SharedFiles, opening: Opening) -> SharedWriter:
         zero_ahead=options.zero_ahead,
         cache_bytes_max=options.cache_bytes_max, lock=directory.identity, truncations=Truncations(files.page),
         disk=files.disk, key=None if directory.key is None else directory.key.server_key)
-    writer.share(files.page, files.writer_fd, Cell.PARTICIPANT_COUNT, files.participants.number)
+    writer.share(files.page, files.writer_fd, Cell.PARTICIPANT_COUNT, files.participants.number, Cell.ADMITTED)
     return writer
 
 

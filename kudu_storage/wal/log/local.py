@@ -14,12 +14,7 @@ from kudu_storage.common.process.machine_cores import usable_cores
 from kudu_storage.common.process.process_end import Finalizer
 from kudu_storage.common.shortages import is_shortage
 from kudu_storage.common.times import Duration
-from kudu_storage.errors import (
-    DiskError,
-    KuduStorageError,
-    NoSpace,
-    OutOfMemory,
-)
+from kudu_storage.errors import DiskError, KuduStorageError, NoSpace, OutOfMemory
 from kudu_storage.wal.anchors import AnchorRegistry
 from kudu_storage.wal.closed_segments import ClosedSegments
 from kudu_storage.wal.consumer_positions import ConsumerPositions
@@ -29,10 +24,7 @@ from kudu_storage.wal.log_index import clear_above
 from kudu_storage.wal.log_reader import LogReading
 from kudu_storage.wal.log_recovery import Recovered, recover
 from kudu_storage.wal.log_truncation import truncate_segments
-from kudu_storage.wal.options import (
-    OS,
-    LogOptions,
-)
+from kudu_storage.wal.options import OS, LogOptions
 from kudu_storage.wal.segment_header import SegmentHeader
 from kudu_storage.wal.segment_writers import SegmentWriter
 lazy from kudu_storage.wal.archive.log_archive import LogArchive
@@ -215,7 +207,7 @@ def _archive_of(options: LogOptions, directory: LogDirectory, header: SegmentHea
     if options.archive is None:
         return omitted_archive(directory)
     return LogArchive(options.archive, directory, header.tablet_id.decode("ascii", "replace"), writer,
-                      is_synced=options.durability != OS)
+                      is_synced=options.durability != OS, turn_of=options.turn_of)
 
 
 def _release(directory: LogDirectory, archive: ArchivePort | None) -> None:

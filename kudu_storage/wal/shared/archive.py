@@ -1,17 +1,17 @@
 """The archive of a shared log. One process at a time copies the segments, and the page tells the others how far it is.
 
-A process keeps that turn until it fails or closes the log, because the next one has to compare the log with the store.
+A process keeps that lock until it fails or closes the log, because the next one has to compare the log with the store.
 Of the processes that can archive, the last to leave archives the rest. Each gives up its share of the lock ARCHIVERS
 before it looks for others, so at least one finds itself the last.
 """
 import contextlib
-import copy
 import fcntl
 import math
 import os
 import time
 from collections.abc import Callable, Iterator
-from typing import Any, Final
+from dataclasses import replace
+from typing import Any, Final, NoReturn
 
 from kudu_storage._native.wal import LogWriter
 from kudu_storage.errors import DiskError, InvalidArgument, KuduStorageError, MissingExtra
@@ -33,7 +33,7 @@ class SharedLogArchive(LogArchive):
 
     def __init__(self, files: SharedFiles, options: LogOptions, writer: LogWriter) -> None:
         self._files, self._page = files, files.page
-        self._history, self._has_turn = files.page.history, False
+        self._history, self._has_lock = files.page.history, False
         own, shared = options.archive, files.settings.archive
         assert shared is not None
         # The files of another user would lock the others out of the archive.
@@ -41,9 +41,12 @@ class SharedLogArchive(LogArchive):
             with contextlib.suppress(MissingExtra):
                 own = ArchiveOptions.of(shared.name, shared.timeout_s)
         self._can_archive = own is not None
-        super().__init__(own or ArchiveOptions(shared.name, shared.name, None, shared.timeout_s), files.directory,
-                         files.settings.header.tablet_id.decode("ascii", "replace"), writer,
-                         is_synced=options.durability != OS)
+        own = replace(own, service=shared.service, is_named=shared.is_named, answers=shared.answers) if own \
+            else ArchiveOptions(shared.name, shared.name, None, shared.timeout_s)
+        if shared.service and not self._can_archive:
+            writer.admit = self._refuse
+        super().__init__(own, files.directory, files.settings.header.tablet_id.decode("ascii", "replace"), writer,
+                         is_synced=options.durability != OS, turn_of=options.turn_of)
         self._is_last = False
         self._seen = self.archived, -math.inf       # how far another process has come, and when that was noticed
         if self._can_archive:
@@ -56,7 +59,7 @@ class SharedLogArchive(LogArchive):
 
     @archived.setter
     def archived(self, sequence: int) -> None:
-        if self._has_turn:
+        if self._has_lock:
             self._page.store(Cell.ARCHIVED, self._history % _HISTORIES << _SEQUENCE_BITS | sequence)
 
     def stats(self) -> dict[str, Any]:
@@ -67,11 +70,10 @@ class SharedLogArchive(LogArchive):
     def flush(self, timeout_s: float | None, began: float, sleep: Callable[[float], object] | None) -> None:
         if not self._can_archive:
             raise self._inability()
+        was_admitted = self._turn is not None and self._writer.is_admitted
         super().flush(timeout_s, began, sleep)
-        if not self._has_turn and sleep is None:        # Only the process that has archived knows of a successor.
-            self._look_for_successor()
-            if self._replacement is not None:
-                raise copy.copy(self._replacement)
+        if was_admitted and not self._writer.is_admitted and sleep is None:
+            self._admit()       # It raises what the process that archives has found.
 
     def reset(self) -> None:
         if not self._can_archive:
@@ -82,8 +84,19 @@ class SharedLogArchive(LogArchive):
         return InvalidArgument("the log was opened without an archive in this process", path=self._files.path,
                                advice="the same archive as in the other processes")
 
+    def _refuse(self) -> NoReturn:
+        raise self._inability()
+
+    @property
+    def answers(self) -> bool:
+        return super().answers and self._take_lock()
+
+    @property
+    def _ends_turn(self) -> bool:
+        return self._is_last and super()._ends_turn
+
     def _record_location(self) -> None:
-        if self._take_turn():
+        if self._take_lock():
             super()._record_location()
 
     def _has_gap(self) -> bool:
@@ -91,8 +104,8 @@ class SharedLogArchive(LogArchive):
         return self._recorder.look_for_gap()
 
     def catch_up(self, patience_s: float, *, rolls: bool = False) -> KuduStorageError | None:
-        """It leaves the work to another process that has the turn, unless that one is leaving too."""
-        if self._is_last or (not self.place.is_shut_down and self._take_turn()):
+        """It leaves the work to another process that has the lock, unless that one is leaving too."""
+        if self._is_last or self._take_lock():
             return super().catch_up(patience_s, rolls=rolls and self._is_last)
         return None
 
@@ -125,27 +138,25 @@ class SharedLogArchive(LogArchive):
             return
         closed, age_s = self._progress()
         if self._can_archive:
-            # If its store is shut down, it has resigned before, and another process may be at work as the last.
-            self._is_last |= not (self.place.is_shut_down and self._files.participants.has_others())
+            self._is_last = True
         elif (closed > self.archived or age_s is not None) and not is_locked(fd, Lock.ARCHIVE):
             self._warn_of_rest(self._inability())
 
     def is_due(self, now: float) -> bool:
-        if self._failure is not None and self._progress()[0] <= self.archived and not self._has_turn:
+        if self._failure is not None and self._progress()[0] <= self.archived and not self._has_lock:
             self._note_success()        # of another process
-        return super().is_due(now) and not self._page.history & 1 and self._take_turn()
+        return super().is_due(now) and not self._page.history & 1 and self._take_lock()
 
     def work(self) -> None:
         self._notice_history()
-        if not self._history & 1 and self._take_turn():
+        if not self._history & 1 and self._take_lock():
             super().work()
 
-    def _take_turn(self) -> bool:
+    def _take_lock(self) -> bool:
         with self._lock:
-            is_able = self._can_archive and (self._is_last or not self.place.is_shut_down)
-            if not self._has_turn and is_able and self._files.locks.try_to_keep(Lock.ARCHIVE):
-                self._has_turn, self._timeline_generation = True, -1
-            return self._has_turn
+            if not self._has_lock and self._can_archive and self._files.locks.try_to_keep(Lock.ARCHIVE):
+                self._has_lock, self._timeline_generation = True, -1
+            return self._has_lock
 
     def _notice_history(self) -> None:
         """Another process may truncate the log at any time."""
@@ -168,14 +179,13 @@ class SharedLogArchive(LogArchive):
 
     def _note_success(self) -> None:
         super()._note_success()
-        if self._has_turn and self._last_success is not None:
+        if self._has_lock and self._last_success is not None:
             self._page.store(Cell.ARCHIVED_AT_US, int(self._last_success * 1e6))
 
     def _note_failure(self, cause: Exception) -> None:
         if self._history != self._page.history:
             return
-        if self._is_last or not self.place.is_shut_down:
-            super()._note_failure(cause)
+        super()._note_failure(cause)
         with self._lock:
-            self._has_turn = False
+            self._has_lock = False
             self._files.locks.give_up(Lock.ARCHIVE)

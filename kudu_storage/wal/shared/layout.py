@@ -16,7 +16,7 @@ from kudu_storage._native.wal import PAGE_BYTES
 from kudu_storage.wal.lock_space import FIRST_SEQUENCE_OFFSET, PARTICIPANT_BYTES, PARTICIPANTS_OFFSET
 
 # Two releases can share a log if they have the same number. Raise it when the page, a cell or the settings change.
-FORMAT: Final = int.from_bytes(b"kudutl02", "little")
+FORMAT: Final = int.from_bytes(b"kudutl03", "little")
 
 
 class Lock(enum.IntEnum):
@@ -43,7 +43,8 @@ class Cell(enum.IntEnum):
     TIMELINE = FORMAT + 48
     ARCHIVED_AT_US = FORMAT + 56
     DIRECTORY = FORMAT + 64             # its inode, because a copy made of hard links has the same lock file
-    HOLDERS = FORMAT + 72               # for each lock, the id of the process that took it last
+    ADMITTED = FORMAT + 72              # whether the directory may write under its archive's name
+    HOLDERS = FORMAT + 80               # for each lock, the id of the process that took it last
 
 
 class Field(enum.IntEnum):

@@ -18,18 +18,25 @@ from kudu_storage.wal.segment_writers import SegmentWriter
 
 @dataclass(frozen=True, slots=True)
 class SharedArchive:
-    """The log's archive. Unless `is_adoptable`, its URL has credentials or options, which `name` leaves out."""
+    """The log's archive. Unless `is_adoptable`, its URL has credentials or options, which `name` leaves out.
+
+    The last three fields are those of the first process's ArchiveOptions.
+    """
 
     name: str
     timeout_s: float | None
     is_adoptable: bool
+    service: str
+    is_named: bool
+    answers: bool
 
     @classmethod
     def of(cls, options: LogOptions) -> Self | None:
         if (archive := options.archive) is None:
             return None
         name = archive.name if archive.address else os.path.realpath(archive.name)
-        return cls(name, archive.timeout_s, archive.target == archive.name)
+        return cls(name, archive.timeout_s, archive.target == archive.name, archive.service, archive.is_named,
+                   archive.answers)
 
     def __str__(self) -> str:
         return f"archive={self.name!r} and archive_timeout={self.timeout_s}"
@@ -67,6 +74,9 @@ class Settings:
             raise InvalidArgument(f"cannot use {wanted}, because another process shares the directory with "
                                   f"{self.archive or 'no archive'}", path=path,
                                   advice="the same archive and archive_timeout, or close it in all processes first")
+        if wanted and self.archive and wanted.is_named and wanted.service != self.archive.service:
+            raise InvalidArgument(f"another process shares the directory under the name {self.archive.service!r}",
+                                  path=path, advice="the same archive_name in all processes")
 
     def encode(self, key: DirectoryKey | None) -> bytes:
         return encrypted(json.dumps(dataclasses.asdict(self), default=_plain).encode(), key)[0]

@@ -1,5 +1,6 @@
 """A service that writes numbers into a log or a table, and uses a repository."""
 import itertools
+import os
 import re
 import shlex
 import shutil
@@ -53,6 +54,7 @@ class Service:
         return replace(self, path=path)
 
     def open(self, **options):
+        os.makedirs(os.path.dirname(self.path) or ".", exist_ok=True)
         options = {"archive": self.location, "key": self.key, **options}
         return Log.open(self.path, create=True, **options) if self.kind == "log" \
             else Tablet.open(self.path, create=SCHEMA, **options)

@@ -7,8 +7,8 @@ from support.commands import run_ours
 from support.wal.stored_faults import overwrite
 
 from kudu_storage import Log, Tablet, archive, repair, schema_of
-from kudu_storage.archive.stored.packs import Packs
 from kudu_storage.errors import NotFound
+from kudu_storage.recovery.repository.stored.packs import Packs
 
 PAYLOADS = [os.urandom(2000) for _ in range(4)]
 SCHEMA = schema_of({"id": "int64 key", "item": "binary"})

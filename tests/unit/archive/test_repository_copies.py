@@ -6,8 +6,7 @@ import pytest
 from support.models.backed_up_service import Service, moment
 
 from kudu_storage import archive, rebuild
-from kudu_storage.errors import InvalidArgument, MissingOperations
-from kudu_storage.wal import lineage
+from kudu_storage.errors import DirectoryOutdated, MissingOperations
 
 pytestmark = pytest.mark.slow
 
@@ -23,63 +22,31 @@ def move_to_new_disk(service: Service) -> None:
     os.rename("moving", service.path)
 
 
-@pytest.fixture
-def clone(service, monkeypatch):
-    monkeypatch.setattr(lineage, "identity_of", lambda _: "the same inode")
+def test_an_old_snapshot_does_not_displace_newer_backups(service):
     service.days(1)
-    return copied(service, "clone")
-
-
-def test_a_clone_that_archives_stops_expiry_and_restores_until_a_choice(service, clone):
-    service.days(2, 3)
-    clone.write(90)
-    clone.back_up(name="shop")
-    files = service.files()
-    assert "forked" in archive.expire("safe", keep=1)[0].problems[0]
-    assert service.files() == files
-    with pytest.raises(InvalidArgument, match="forked"):
-        service.restored()
-    archive.choose("safe", min(os.listdir("safe")))
-    assert service.restored() == [1, 2, 3]
-    service.days(4)
-    assert len(archive.expire("safe", keep=1)[0].kept) == 1
-    assert (service.restored(), service.problems()) == ([1, 2, 3, 4], "")
-
-
-def test_an_old_snapshot_does_not_displace_newer_backups(service, clone):
+    clone = copied(service, "clone")
     service.days(2, 3, 4, 5, 6)
     archive.expire("safe", keep=1)
-    with pytest.raises(InvalidArgument, match="older than its backup"):
-        clone.back_up(name="shop")
-    clone.write(90, archive=None)
-    clone.back_up(name="shop")
-    assert "older state" in archive.expire("safe", keep=1)[0].problems[0]
-    assert service.restored() == [1, 2, 3, 4, 5, 6]
+    for _ in "as it was", "with more writes":
+        with pytest.raises(DirectoryOutdated, match="does not continue"):
+            clone.back_up(name="shop")
+        clone.write(*range(90, 99) if clone.numbers() == [1] else (), archive=None)
+    assert service.restored() == [1, 2, 3, 4, 5, 6] and not service.problems()
 
 
-@pytest.mark.parametrize("event", ["moved before", "restored before", "moved after"])
-def test_a_start_without_the_disk_never_ends_the_service(service, event):
-    real, = service.days(1)
-    if event == "moved before":
+@pytest.mark.parametrize("event", ["moved", "restored"])
+def test_a_start_without_the_disk_is_refused(service, event):
+    service.days(1)
+    if event == "moved":
         move_to_new_disk(service)
-    elif event == "restored before":
+    else:
         service.lose()
         service.restored("shop", take_over=True)
     service.write(2)
     os.rename("shop", "unmounted")
-    service.days(90)
-    if event == "moved after":
-        move_to_new_disk(service)
-        service.days(91)
-    assert real in archive.expire("safe", keep=1)[0].kept
-    assert "forked" in service.problems()
-
-
-def test_a_restored_copy_that_archives_elsewhere_with_the_same_name_is_a_fork(service):
-    service.days(1)
-    service.restored("new/shop")
-    service.at("new/shop").write(2)
-    assert "forked" in service.problems()
+    with pytest.raises(DirectoryOutdated, match="does not have that service's data"):
+        service.write(90)
+    assert service.restored() == [1, 2] and not service.problems()
 
 
 def test_a_rename_does_not_revive_a_replaced_directory(service):
@@ -95,17 +62,14 @@ def test_a_rename_does_not_revive_a_replaced_directory(service):
 def test_an_earlier_time_follows_the_chain_of_copies(service):
     service.days(1)
     second = copied(service, "second")
-    with second.open() as store:
+    with second.open(archive_name="shop") as store:
         second.add(store, 2)
         unarchived = moment()
-    second.back_up(name="shop")
     archived = moment()
-    service.write(90)
     third = copied(second, "third")
-    third.write(3)
-    third.back_up(name="shop")
-    archive.choose("safe", archive.list_backups("safe")[-1].branch)
+    third.write(3, archive_name="shop")
     assert service.restored(at=unarchived) == service.restored(at=archived) == [1, 2]
+    assert service.restored() == [1, 2, 3] and not service.problems()
 
 
 def test_a_rebuild_follows_a_complete_copy_in_the_same_place(service):

@@ -9,10 +9,10 @@ import pytest
 from support.models.backed_up_service import Service, flip
 
 from kudu_storage import archive
-from kudu_storage.archive.retention import Retention
-from kudu_storage.archive.stored.files import Repository
-from kudu_storage.archive.stored.packs import PackChecks
 from kudu_storage.errors import InvalidArgument, WaitTimeout
+from kudu_storage.recovery.repository.retention import Retention
+from kudu_storage.recovery.repository.stored.files import Repository
+from kudu_storage.recovery.repository.stored.packs import PackChecks
 from kudu_storage.wal import reader
 
 slow = pytest.mark.slow

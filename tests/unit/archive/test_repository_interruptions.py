@@ -8,6 +8,7 @@ from support.models.backed_up_service import moment
 
 from kudu_storage import Log, archive, rebuild
 from kudu_storage.errors import DiskError, KuduStorageError, MissingOperations, MissingSegment
+from kudu_storage.recovery.repository import storing
 from kudu_storage.wal import log_truncation
 from kudu_storage.wal.archive.history import continuation
 
@@ -90,14 +91,15 @@ def test_a_restore_begins_again_if_log_gc_removes_a_segment_of_the_running_servi
 
 
 def test_of_two_backups_at_once_the_one_that_began_last_is_restored(monkeypatch):
-    def overtake(*arguments, real=archive.backing_up._require_newer):
-        monkeypatch.setattr(archive.backing_up, "_require_newer", real)
+    def overtake(*arguments, real=storing._describe):
+        monkeypatch.setattr(storing, "_describe", real)
         log.append(b"b").wait()
         archive.backup("events", "safe")
+        return real(*arguments)
 
     falling = itertools.count(0xffff, -1)
     monkeypatch.setattr(secrets, "token_hex", lambda size: f"{next(falling):0{2 * size}x}")
-    monkeypatch.setattr(archive.backing_up, "_require_newer", overtake)
+    monkeypatch.setattr(storing, "_describe", overtake)
     with Log.open("events", create=True) as log:
         log.append(b"a").wait()
         archive.backup("events", "safe")

@@ -12,11 +12,11 @@ import pytest
 from support.models.backed_up_service import Service, flip, moment
 
 from kudu_storage import Log, archive, rebuild
-from kudu_storage.archive import access
-from kudu_storage.archive.stored.files import Repository
 from kudu_storage.cli.hybrid_time import TimeAsGiven
 from kudu_storage.common.hybrid_time import from_micros
 from kudu_storage.errors import CorruptionError, InvalidArgument, MissingOperations, MissingSegment
+from kudu_storage.recovery.repository import access
+from kudu_storage.recovery.repository.stored.files import Repository
 
 pytestmark = pytest.mark.slow
 both_kinds = pytest.mark.parametrize("kind", ["log", "tablet"])
@@ -164,15 +164,6 @@ def test_the_lag_includes_writes_with_indexes_that_the_backup_has(kept):
     assert "lacks the writes" in shop.problems(max_lag=1e-6)
 
 
-def test_the_lag_includes_another_log_in_an_emptied_directory():
-    shop = Service("log")
-    shop.days(1)
-    for path in Path("shop").iterdir():
-        path.unlink()
-    shop.write(2)
-    assert "another log" in shop.problems(max_lag="1h")
-
-
 def test_minutes_without_a_colon_are_doubted():
     times = ["14-15", "14:59:24.5Z", "145924,5Z", "14:59-05", "14-05:00"]
     assert [time for time in times if TimeAsGiven().convert(f"2026-11-23 {time}", None, None).doubt()] == times[:1]
@@ -205,7 +196,7 @@ def test_expiry_frees_a_full_disk(monkeypatch):
         write(self, path, data)
 
     monkeypatch.setattr(Repository, "write", write_if_space)
-    assert len(archive.expire("safe", keep=1)[0].deleted) == 4 and len(shop.files("expired")) == 2
+    assert len(archive.expire("safe", keep=1)[0].deleted) == 4 and len(shop.files("expired")) == 1
     assert shop.restored() == [1, 2, 3, 4, 5] and not shop.problems()
 
 
@@ -214,9 +205,7 @@ def test_a_surviving_directory_is_not_passed_over_because_its_container_has_anot
     service.write(2, archive=None)
     system = os.uname()
     monkeypatch.setattr(os, "uname", lambda: os.uname_result((system[0], "another", *system[2:])))
-    with pytest.raises(InvalidArgument, match="--surviving"):
-        service.restored(surviving=True)
-    assert (service.restored(surviving="shop"), service.restored(surviving=False)) == ([1, 2], [1])
+    assert [service.restored(surviving=surviving) for surviving in (True, "shop", False)] == [[1, 2], [1, 2], [1]]
 
 
 @pytest.mark.parametrize("fault", [flip, os.unlink])
@@ -251,7 +240,7 @@ def test_a_surviving_log_supplies_the_consumers_that_were_created_or_moved_back_
         log.consumer("new", from_index=3).close()
     archive.restore("safe", "shop", "out")
     with Log.open("out") as log:
-        assert {name: lag.position for name, lag in log.consumers().items()} == {"ahead": 2, "back": 1, "new": 3}
+        assert {name: lag.position for name, lag in log.consumers().items()} == {"ahead": 4, "back": 1, "new": 3}
 
 
 def test_a_consumer_from_after_a_truncation_does_not_skip_the_entries_that_a_restore_brings_back():
@@ -267,15 +256,18 @@ def test_a_consumer_from_after_a_truncation_does_not_skip_the_entries_that_a_res
         assert (log.last.index, log.consumers()["new"].position) == (3, 2)
 
 
-def test_a_restore_and_a_rebuild_of_a_tablet_name_the_consumers_that_its_new_log_lacks():
+def test_a_restore_and_a_rebuild_of_a_tablet_keep_or_name_its_consumers():
     service = Service("tablet")
     service.write(1)
     with service.open() as tablet:
         tablet.log.consumer("old").close()
         service.back_up()
         tablet.log.consumer("new").close()
-    for [result] in archive.restore("safe", "shop", "restored").results, rebuild("shop", "rebuilt"):
-        assert re.findall(r"lacks the consumer (\w+)", "\n".join(result.notes)) == ["new", "old"]
+    archive.restore("safe", "shop", "restored")
+    with service.at("restored").open(archive=None) as tablet:
+        assert sorted(tablet.log.consumers()) == ["new", "old"]
+    [result] = rebuild("shop", "rebuilt")
+    assert re.findall(r"lacks the consumer (\w+)", "\n".join(result.notes)) == ["new", "old"]
 
 
 def test_writes_that_the_log_has_lost_before_it_archived_them_count_as_lag(service):

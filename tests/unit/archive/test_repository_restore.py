@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 from support.files.encryption import forget_keys
-from support.models.backed_up_service import Service, flip, moment
+from support.models.backed_up_service import Service, flip, moment, run_advised
 
 from kudu_storage import Tablet, archive, schema_of
 from kudu_storage.cli.main import root
@@ -140,7 +140,7 @@ def test_a_mount_point_that_was_emptied_is_restored_in_place(service):
     empty()
     if service.kind == "log":
         service.write(9, archive=None)
-        with pytest.raises(InvalidArgument, match="no longer holds"):
+        with pytest.raises(InvalidArgument, match="does not have that service's data"):
             service.back_up()
         empty()
     os.mkdir("shop/lost+found")
@@ -165,21 +165,14 @@ def test_a_drill_is_never_taken_for_the_service(service, made_by):
     service.write(1)
     before, [own], drill = moment(), service.days(2), service.at("drill/shop")
     service.restored(drill.path) if made_by == "restore" else shutil.copytree("shop", drill.path)
+    with pytest.raises(InvalidArgument, match="belongs to") as refusal:
+        drill.open()
+    name = run_advised(str(refusal.value))[-1]
     drill.days(8, 9)
-    assert "forked" in drill.back_up().warnings[0] and "forked" in service.problems()
-    assert own in archive.expire("safe", keep=1)[0].kept
-    with pytest.raises(InvalidArgument, match="forked"):
-        service.restored()
-    real, other = (branch.branch for branch in archive.list_backups("safe"))
-    assert service.restored(branch=other) == [1, 2, 8, 9] and service.restored(at=before) == [1]
-    archive.choose("safe", real)
-    assert service.restored() == [1, 2] and not service.problems()
-    drill.write(10)
-    assert states() == ["forked", "forked"]
-    archive.choose("safe", real)
+    assert own in archive.expire("safe", name="shop", keep=1)[0].kept
+    assert service.restored(name=name) == [1, 2, 8, 9] and service.restored(at=before) == [1]
     service.days(3)
-    archive.expire("safe", keep=1)
-    assert states() == ["current"] and service.restored() == [1, 2, 3]
+    assert service.restored() == [1, 2, 3] and not service.problems()
 
 
 @slow
@@ -200,24 +193,17 @@ def test_a_restore_elsewhere_takes_over_on_request(service):
     service.at("new/shop").write(2)
     assert service.restored() == [1, 2]
     service.at("new/shop").days(3)
-    assert states() == ["ended", "current"] and service.restored() == [1, 2, 3]
-
-
-@slow
-def test_a_service_that_has_started_without_its_data_expires_none_of_it(service):
-    [own] = service.days(1)
-    service.lose()
-    service.days(8, 9)
-    assert own in archive.expire("safe", keep=1)[0].kept and states() == ["forked", "forked"]
+    assert states() == ["current"] and service.restored() == [1, 2, 3]
 
 
 @slow
 def test_two_services_cannot_share_a_name_and_any_name_works(service):
     service.days(1)
     other, name = service.at("b/shop"), "../a b/\n\x1b\udcff" + "ü" * 300
-    other.write(2)
-    with pytest.raises(InvalidArgument, match="belongs to"):
-        other.back_up()
+    other.write(2, archive=None)
+    for attempt in other.open, other.back_up:
+        with pytest.raises(InvalidArgument, match="belongs to"):
+            attempt()
     other.back_up(name=name)
     assert service.restored(name=name) == [2] and service.restored() == [1]
     assert "../a b/\\n\\x1b\\udcff" in command("archive", "list", "safe").output

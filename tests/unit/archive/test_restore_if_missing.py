@@ -10,11 +10,11 @@ import pytest
 from support.models.backed_up_service import SCHEMA, Service, log_of, moment, run_advised
 
 from kudu_storage import AsyncTablet, Log, Tablet, archive, schema_of
-from kudu_storage.archive import opening, services
-from kudu_storage.errors import DiskError, InvalidArgument, NotFound, WrongType
+from kudu_storage.errors import DirectoryOutdated, InvalidArgument, NotFound, WrongType
 
 slow = pytest.mark.slow
 LASTING = {"restore_if_missing": True}
+NAMED = {**LASTING, "archive_name": "shop"}     # Other paths stand for other machines.
 
 
 @pytest.fixture(autouse=True)
@@ -44,7 +44,7 @@ def test_each_life_has_its_own_times_and_the_old_ones_expire(service, key, on_ho
     service.days(5)
     assert len(archive.expire("safe", keep=1, key=key)[0].kept) == len(archive.list_backups("safe")) == 1
     assert service.restored() == [*range(6)] and not service.problems() and not caplog.text
-    assert len(service.files("choices/*")) <= 2 and not service.files("replaced.*")
+    assert len(service.files("choices/*")) == 1 and len(service.files("turns/*")) == 3
 
 
 @slow
@@ -62,7 +62,7 @@ def test_a_service_that_began_without_the_option_is_restored(service, has_backup
 @slow
 def test_a_service_whose_backups_have_another_name_is_found_by_its_directory(service):
     for number in range(3):
-        release = service.at(f"release-{number}/shop")
+        release = service
         release.write(number, **LASTING if number else {})
         assert not release.back_up(name="orders").warnings
         release.lose()
@@ -76,7 +76,7 @@ def test_a_backup_with_a_second_name_takes_nothing_from_the_service(service):
     service.write(**LASTING)
     service.lose()
     service.write(1, **LASTING)
-    assert "regular backups with that name" in service.back_up(name="once").warnings[0]
+    assert not service.back_up(name="once").warnings
     archive.delete("safe", "once")
     service.lose()
     service.write(2, **LASTING)
@@ -95,29 +95,32 @@ def test_a_later_encrypted_table_keeps_its_name():
 
 
 @slow
+@pytest.mark.parametrize("has_more", [False, True])
 @pytest.mark.parametrize("made_by", ["an earlier life", "a restore", "cp"])
-def test_an_outdated_directory_is_refused_also_after_its_branch_has_expired(service, made_by):
+def test_an_outdated_directory_catches_up_unless_it_has_writes_that_the_repository_lacks(service, made_by, has_more):
     old = service.at("old/shop")
-    (old if made_by == "an earlier life" else service).write(1, **LASTING)
+    (old if made_by == "an earlier life" else service).write(1, **NAMED)
     if made_by != "an earlier life":
         service.restored(old.path) if made_by == "a restore" else shutil.copytree("shop", old.path)
-    for number in 2, 3, 4:
+    if has_more:
+        old.write(90, archive=None)
+    for number in 2, 3:
         shutil.rmtree("shop", ignore_errors=True)
-        service.write(number, **LASTING)
-        service.back_up()
-        archive.expire("safe", keep=1)
-    with pytest.raises(InvalidArgument, match="has gone on in another directory"):
-        old.open(**LASTING)
-    old.lose()
-    old.write(5, **LASTING)
-    assert old.numbers() == [1, 2, 3, 4, 5]
+        service.write(number, **NAMED)
+    if has_more:
+        with pytest.raises(DirectoryOutdated, match="does not continue 'shop'") as refused:
+            old.open(**NAMED)
+        assert service.restored(name=run_advised(str(refused.value))[-1]) == old.numbers() == [1, 90]
+        old.lose()
+    old.write(4, **NAMED)
+    assert old.numbers() == service.restored() == [1, 2, 3, 4] and not service.problems()
 
 
 @slow
-def test_a_complete_copy_goes_on_and_is_backed_up(service):
+def test_a_complete_copy_goes_on(service):
     service.write(1, **LASTING)
     moved = service.at(shutil.copytree("shop", "big/shop"))
-    moved.write(2, **LASTING)
+    moved.write(2, **NAMED)
     assert not service.problems(max_age="1h") and not moved.back_up().warnings and service.restored() == [1, 2]
 
 
@@ -136,10 +139,6 @@ def test_a_restore_from_before_the_last_deploy_is_swapped_in(service, goes_on):
             service.add(store, 91)
     service.lose()
     os.rename("shop.new", "shop")
-    if goes_on:
-        with pytest.raises(InvalidArgument, match="give up what was written since") as refused:
-            service.open(**LASTING)
-        run_advised(str(refused.value))
     service.write(2, **LASTING)
     assert (service.restored(), service.restored(at=mistaken)) == ([1, 2], [1, 90])
 
@@ -147,7 +146,7 @@ def test_a_restore_from_before_the_last_deploy_is_swapped_in(service, goes_on):
 @slow
 def test_a_copy_of_an_empty_store_goes_on(service):
     service.write(**LASTING)
-    service.at(shutil.copytree("shop", "big/shop")).write(1, **LASTING)
+    service.at(shutil.copytree("shop", "big/shop")).write(1, **NAMED)
     assert service.restored() == [1]
 
 
@@ -161,24 +160,6 @@ def test_a_return_to_an_earlier_archive_is_backed_up(service):
             log_of(store).flush_archive()
             log_of(store).gc()
     assert service.restored()[-1] == 3
-
-
-@slow
-def test_a_former_owner_that_outlasts_its_successor_is_a_fork(service, monkeypatch):
-    old = service.at("old/shop")
-    with old.open(**LASTING) as former:
-        old.add(former, 1)
-        log_of(former).flush_archive()
-        service.write(90, **LASTING)
-        service.lose()
-        old.add(former, 2)
-    monkeypatch.setattr(services, "_HANDOVER", 0)
-    with pytest.raises(InvalidArgument, match="forked") as refused:
-        service.open(**LASTING)
-    assert "forked" in service.problems()
-    run_advised(str(refused.value))
-    service.write(3, **LASTING)
-    assert service.numbers() == [1, 2, 3]
 
 
 @slow
@@ -214,47 +195,6 @@ def test_an_archive_that_is_not_there_is_no_empty_start(service):
 
 
 @slow
-def test_an_opening_whose_backup_fails_takes_no_writes_and_is_completed_by_the_next(monkeypatch):
-    def fail(*_, **__):
-        raise DiskError("the store has failed")
-
-    service = Service("tablet")
-    service.write(1, **LASTING)
-    service.lose()
-    with monkeypatch.context() as patch, pytest.raises(DiskError):
-        patch.setattr(opening, "store_backup", fail)
-        service.open(**LASTING)
-    service.write(2, **LASTING)
-    assert service.restored() == [1, 2]
-
-
-@slow
-@pytest.mark.parametrize("shared", [False, True])
-@pytest.mark.real_time
-def test_a_former_owner_says_that_it_was_replaced_and_changes_nothing_of_its_successor(service, shared):
-    old, new = service.at("old/shop"), service.at("new/shop")
-    with old.open(shared=shared, **LASTING) as former:
-        old.add(former, 1)
-        log_of(former).flush_archive()
-        new.write(2, **LASTING)
-        old.add(former, 90)
-        with pytest.raises(InvalidArgument, match=r"replaced by .*new/shop"):
-            log_of(former).flush_archive()
-        assert "replaced" in log_of(former).stats()["archive"]["last_error"]
-    assert "has gone on" in old.back_up().warnings[0]
-    new.lose()
-    new.write(3, **LASTING)
-    [report] = archive.check("safe")
-    assert new.numbers() == [1, 2, 3] and not report.problems
-    assert service.at(run_advised(report.warnings[0])[4]).numbers() == [1, 90]
-    with pytest.raises(InvalidArgument, match="has gone on in another directory") as refused:
-        old.open(**LASTING)
-    run_advised(str(refused.value))
-    old.write(91, **LASTING)
-    assert service.restored() == [1, 90, 91]
-
-
-@slow
 @pytest.mark.real_time
 def test_of_several_workers_one_restores(service):
     def work(number):
@@ -268,16 +208,7 @@ def test_of_several_workers_one_restores(service):
     for worker in workers:
         worker.join()
     assert sorted(service.numbers()) == sorted(service.restored()) == [0, 1, 2, 3]
-    assert len(archive.list_backups("safe")) == 2
-
-
-@slow
-def test_a_directory_that_was_created_without_the_option_does_not_end_the_service(service):
-    service.write(1, **LASTING)
-    service.lose()
-    service.write(90)
-    service.write(91, **LASTING)
-    assert "forked" in service.problems()
+    assert len(archive.list_backups("safe")) == 1
 
 
 @slow
@@ -285,7 +216,7 @@ def test_a_directory_with_other_files_is_no_empty_start(service):
     service.write(1, **LASTING)
     service.lose()
     os.makedirs("shop/notes")
-    with pytest.raises(InvalidArgument, match="holds something else"):
+    with pytest.raises(InvalidArgument, match="does not have that service's data"):
         service.open(**LASTING)
 
 

@@ -29,12 +29,6 @@ def earlier() -> int:
     return at
 
 
-def replace_by_a_copy() -> None:
-    shutil.copytree("shop", "copy")
-    shutil.rmtree("shop")
-    os.rename("copy", "shop")
-
-
 def lose_one_log() -> None:
     shutil.rmtree(min(Path("shop/wals").glob("?" * 32)))
 
@@ -50,7 +44,7 @@ def lose_a_new_table() -> None:
     shutil.rmtree(f"shop/wals/{table.tablet_id}")
 
 
-@pytest.mark.parametrize("fault", [replace_by_a_copy, lose_one_log, lose_all_logs, lose_a_new_table])
+@pytest.mark.parametrize("fault", [lose_one_log, lose_all_logs, lose_a_new_table])
 def test_the_command_refuses_a_possible_loss_and_names_the_one_that_accepts_it(earlier, fault):
     fault()
     refused = run_ours("archive", "restore", "safe", "shop", "new shop", "--quiet")
@@ -86,21 +80,3 @@ def test_a_lost_disk_and_a_backup_without_an_archive_are_not_refused(earlier):
     shutil.rmtree("shop")
     for repository in "safe", "elsewhere":
         assert run_ours("archive", "restore", repository, "shop", f"from-{repository}").returncode == 0
-
-
-def test_the_writes_of_a_copy_count_as_a_loss_until_the_original_is_chosen():
-    with Tablet.open("shop", create=SCHEMA, archive="safe") as table:
-        table.insert((1,))
-    archive.backup("shop", "safe")
-    with Tablet.open("shop", archive="safe") as table:
-        table.insert((2,))
-        original = table.log.stats()["archive"]["timeline"]
-    shutil.copytree("shop", "drill")
-    with Tablet.open("drill", archive="safe") as table:
-        table.insert((3,))
-    with pytest.raises(LossNotAccepted, match="only its copy"):
-        archive.restore("safe", "shop", "out")
-    archive.choose("safe", original)
-    assert not archive.restore("safe", "shop", "out").losses
-    with Tablet.open("out") as table:
-        assert table.scan().read_all_tuples() == [(1,), (2,)]

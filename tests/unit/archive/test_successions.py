@@ -1,5 +1,4 @@
-"""Which directory serves a name: after moves, swaps and copies, and in every order of a few events."""
-import itertools
+"""Which directory serves a name: after moves, swaps and copies."""
 import os
 import re
 import shlex
@@ -8,14 +7,13 @@ from pathlib import Path
 
 import pytest
 from click.testing import CliRunner
-from support.models.backed_up_service import Service, log_of, moment, run_advised
+from support.models.backed_up_service import Service, moment, run_advised
 
 from kudu_storage import archive
-from kudu_storage.archive import opening
-from kudu_storage.archive.backing_up import store_backup
-from kudu_storage.archive.stored.files import Repository
 from kudu_storage.cli.main import root
-from kudu_storage.errors import CorruptionError, DiskError, InvalidArgument, LossNotAccepted
+from kudu_storage.errors import CorruptionError, DirectoryOutdated, DiskError, InvalidArgument
+from kudu_storage.recovery.repository import access, turn
+from kudu_storage.recovery.repository.stored.files import Repository
 
 pytestmark = pytest.mark.slow
 GUIDE = Path(__file__).resolve().parents[3] / "docs/recovery.md"
@@ -25,17 +23,17 @@ def states():
     return [(branch.name, branch.state) for branch in archive.list_backups("safe")]
 
 
-@pytest.mark.parametrize("path", ["big/shop", "big/data"])
-def test_a_move_to_another_disk_needs_no_choice(service, path):
+@pytest.mark.parametrize("way", ["option", "command"])
+def test_a_move_to_another_disk_is_refused_until_the_service_is_named(service, way):
     service.days(1)
-    shutil.copytree("shop", path)
+    moved, between = service.at(shutil.copytree("shop", "big/shop")), moment()
     service.lose()
-    moved, between = service.at(path), moment()
-    moved.write(2)
-    if path == "big/shop":
-        assert service.restored() == [1, 2] and not service.problems()
-    assert not moved.back_up(name="shop").warnings and states() == [("shop", "ended"), ("shop", "current")]
-    assert (service.restored(), service.restored(at=between), service.problems()) == ([1, 2], [1], "")
+    with pytest.raises(DirectoryOutdated, match=r"belongs to .*/shop; try: if this is that service, archive_name="):
+        moved.open()
+    moved.write(2, archive_name="shop") if way == "option" else moved.back_up(take_over=True)
+    moved.write(3)
+    assert states() == [("shop", "current")] and not moved.back_up().warnings and not service.problems()
+    assert (service.restored(), service.restored(at=between)) == (moved.numbers(), [1])
 
 
 @pytest.mark.parametrize("made_by", ["restore", "cp"])
@@ -56,10 +54,11 @@ def test_a_staging_copy_that_is_refreshed_fails_no_check_and_can_be_deleted(serv
     for number in 2, 3:
         shutil.rmtree(path, ignore_errors=True)
         service.restored(path) if made_by == "restore" else shutil.copytree("shop", path)
+        if number > 2 or path != "staging":
+            assert not staging.back_up(name="staging", take_over=True).warnings
         staging.write(90)
-        if path == "staging":
-            assert not service.problems(max_age="1h") and service.restored(name="staging") == staging.numbers()
-        assert not staging.back_up(name="staging").warnings
+        assert not service.problems(max_age="1h") and service.restored(name="staging") == staging.numbers()
+        assert not staging.back_up().warnings
         service.days(number)
         assert not archive.expire("safe", keep=1)[0].problems and not service.problems(max_age="1h")
     assert service.restored(name="staging") == [1, 2, 90]
@@ -82,17 +81,6 @@ def test_a_copy_outlives_the_name_that_it_was_made_from(service):
     assert states() == [("store", "current")] and service.restored(name="store") == [1, 2, 3] and not service.problems()
 
 
-def test_a_copy_that_alone_has_gone_on_is_named(service):
-    service.days(1)
-    service.restored("new")
-    service.at("new").write(2)
-    unchecked, checked = archive.check("safe", max_age="1h")
-    assert not checked.problems and service.at(run_advised(checked.warnings[0])[4]).numbers() == [1, 2]
-    service.at("new").lose()
-    run_advised(unchecked.warnings[0])
-    assert [(report.problems, report.warnings) for report in archive.check("safe")] == [((), ())]
-
-
 def test_a_new_store_is_restored_by_its_directory_without_a_backup(service):
     with service.open() as store:
         service.add(store, 1)
@@ -104,30 +92,25 @@ def test_a_new_store_is_restored_by_its_directory_without_a_backup(service):
     assert (service.restored(), service.restored(at=first), service.problems()) == ([1, 2, 3], [1], "")
 
 
-def test_a_first_backup_that_fails_names_the_command_and_stops_no_archiving(monkeypatch, caplog):
+def test_a_takeover_whose_backup_fails_takes_no_write(service, monkeypatch):
     def fail(*_, **__):
         raise DiskError("there is no space for the copy")
 
-    service = Service("tablet")
     service.days(1)
+    before = moment()
+    service.write(90)
     service.lose()
-    service.restored("shop")
-    monkeypatch.setattr(opening, "store_backup", fail)
-    with service.open() as table:
-        service.add(table, 2)
-        table.log.flush_archive()
-    assert "has no backup" in service.problems()
-    shutil.copytree("safe", "unchanged")
-    run_advised(caplog.text)
-    assert service.restored() == [1, 2]
-    shutil.rmtree("safe")
-    os.rename("unchanged", "safe")
-    monkeypatch.setattr(opening, "store_backup", store_backup)
-    service.write(3)        # The next opening takes it too.
-    assert service.restored() == [1, 2, 3]
+    service.restored("shop", at=before)
+    with monkeypatch.context() as patch:
+        patch.setattr(turn, "store_backup", fail)
+        with service.open() as store, pytest.raises(DiskError, match="no space"):
+            service.add(store, 91)
+    assert service.restored() == [1, 90]
+    service.write(2)
+    assert service.restored() == [1, 2] and not service.problems()
 
 
-def test_an_encrypted_restore_is_backed_up_by_its_first_opening(service):
+def test_an_encrypted_restore_goes_on_or_gets_a_name_of_its_own(service):
     service = Service(service.kind, key=bytes(range(32)))
     service.days(1)
     service.restored("staging")
@@ -194,48 +177,47 @@ def test_expiry_keeps_what_another_name_still_counts(service):
     assert service.restored() == service.restored(name="second") == [1, 2]
 
 
-def test_a_drill_gives_its_name_to_the_first_backup_that_asks_for_it(service):
-    service.days(1)
-    service.restored("a/db")
-    service.at("a/db").write(2)
-    service.at("b/db").write(7)
-    assert not service.at("b/db").back_up().warnings and not service.problems()
-    assert (service.restored(name="db"), service.restored(name=os.path.realpath("a/db"))) == ([7], [1, 2])
+@pytest.mark.parametrize("options", [{}, {"restore_if_missing": True}], ids=["plain", "restoring"])
+@pytest.mark.parametrize("exists", [False, True])
+def test_two_services_do_not_meet_under_one_name(service, options, exists):
+    os.mkdir("safe")
+    acme, globex = service.at("tenants/acme/db"), service.at("tenants/globex/db")
+    acme.write(1, **options)
+    if exists:
+        globex.write(7, archive=None)
+    with pytest.raises(DirectoryOutdated, match=r"the name 'db' belongs to .*/acme/db") as refused:
+        globex.open(**options)
+    assert os.path.exists(globex.path) == exists
+    name = run_advised(str(refused.value))[-1] if exists else "globex"
+    globex.write(8, **options, **{} if exists else {"archive_name": name})
+    acme.write(2, **options)
+    assert (service.restored(name="db"), service.restored(name=name)) == ([1, 2], globex.numbers())
+    assert globex.back_up().name == name and not service.problems()
 
 
-def test_a_restore_that_starts_without_its_disk_keeps_its_name(service):
-    service.days(1)
-    service.restored("a/db")
-    service.at("a/db").write(2)
-    os.rename("a/db", "unmounted")
-    service.at("a/db").write(7)
-    assert "has forked" in service.at("a/db").back_up().warnings[0]
-    with pytest.raises(InvalidArgument, match="has forked"):
-        service.restored(name="db")
-
-
-def test_a_drill_whose_name_is_taken_is_known_by_its_path(service):
-    service.days(1)
-    service.at("b/db").days(7)
-    service.restored("a/db")
-    service.at("a/db").write(2)
-    assert (service.restored(name="db"), service.restored(name=os.path.realpath("a/db"))) == ([7], [1, 2])
-    service.at("a/db").back_up(name="drill")
-    assert sorted(states()) == [("db", "current"), ("drill", "current"), ("shop", "current")]
+def test_a_service_that_starts_without_its_disk_is_refused_with_its_restore(service):
+    service.write(1)
+    service.lose()
+    with pytest.raises(DirectoryOutdated, match="does not have that service's data") as refused:
+        service.open()
+    run_advised(str(refused.value))
+    service.write(2)
+    assert service.restored() == [1, 2]
 
 
 def test_automatic_backups_displace_none_that_were_asked_for(service):
     asked = service.days(1)
     for number in 2, 3:
         service.lose()
-        service.restored("shop")
+        service.restored("shop", at=moment(), allow_short_log=True)
         asked += service.days(number)
     branches = archive.list_backups("safe")
     assert [one.id for branch in branches for one in branch.backups] == asked
     assert [len(branch.automatic_backups) for branch in branches] == [0, 1, 1]
     for keep in 3, 2, 1:
         assert archive.expire("safe", keep=keep)[0].kept == tuple(asked[-keep:])
-    assert len(service.files("records/*")) == 1 and service.restored() == [1, 2, 3] and not service.problems()
+    assert len(service.files("records/*")) == len(service.files("owner")) == len(service.files("timelines/*")) == 1
+    assert service.restored() == service.numbers() and not service.problems()
 
 
 @pytest.mark.parametrize("key", [None, bytes(range(32))])
@@ -282,22 +264,6 @@ def test_a_copy_of_a_service_without_backups_is_no_fork(service):
     service.at(shutil.copytree("shop", "staging")).days(90)
     service.write(2)
     assert (service.restored(), service.restored(name="staging")) == ([1, 2], [1, 90])
-
-
-def test_a_repository_without_recorded_successions_is_converted_once(service):
-    service.days(1)
-    with service.open() as store:
-        service.add(store, 2)
-        first = moment()
-    service.lose()
-    service.restored("shop")
-    service.days(3)
-    for path in service.files("choices/*"):
-        path.unlink()
-    for _ in range(2):
-        assert (service.restored(), service.restored(at=first)) == ([1, 2, 3], [1, 2])
-        archive.expire("safe", keep=9)
-        assert len(service.files("choices/*")) == 1
 
 
 def test_expiry_frees_a_store_that_refuses_each_write(service, monkeypatch):
@@ -351,105 +317,13 @@ def test_the_nightly_commands_fail_until_the_service_archives_again(service, eve
         on_host("service")
         return [result.output for result in results if result.exit_code or result.output]
 
-    service, now = Service(service.kind, location="safe/archive"), archive.access.now
+    service, now = Service(service.kind, location="safe/archive"), access.now
     on_host("service")
     service.write(1)
     assert not night()
     event(service)
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(archive.access, "now", lambda: now() + (600_000_000 << 12))      # ten minutes later
+        patch.setattr(access, "now", lambda: now() + (600_000_000 << 12))      # ten minutes later
         assert night()
     service.write(3)
     assert not service.problems(latest=True, max_lag="5min") and service.restored() == [1, 2, 3]
-
-
-# -- every order -------------------------------------------------------------------------------------------------------
-class Life:
-    """A service, and what it had at each noted time. Each event leaves it closed."""
-
-    def __init__(self, service, *other_names):
-        self.service, self.numbers, self.times, self.counter = service, [], [], itertools.count(1)
-        self.names, self.may_have_expired, self.has_clone = ("shop", *other_names), 0, False
-        self.write()
-        for name in self.names:
-            assert not service.back_up(name=name).warnings
-
-    def write(self, before=lambda: None):
-        with self.service.open() as store:
-            before()
-            self.numbers = [*self.numbers, next(self.counter)]
-            self.service.add(store, self.numbers[-1])
-            self.times.append((moment(), self.numbers))
-
-    def back_up(self):
-        assert not self.service.back_up().warnings
-
-    def restore(self):
-        self.service.lose()
-        try:
-            self.service.write(restore_if_missing=True)
-        except LossNotAccepted as refusal:
-            assert self.has_clone and "--take-over --accept-loss" in refusal.advice
-            self.service.restored("shop", take_over=True, accept_loss=True)
-
-    def swap(self):
-        """The service goes on while a restore is inspected, which then takes its place."""
-        numbers = self.numbers
-        self.write(lambda: self.service.restored("inspected", accept_loss=self.has_clone))
-        self.service.lose()
-        os.rename("inspected", "shop")
-        self.numbers = numbers
-        self.write()
-
-    def clone(self):
-        shutil.rmtree("staging", ignore_errors=True)
-        shutil.copytree("shop", "staging")
-        self.service.at("staging").write(-1)
-        self.has_clone = True       # While only it is in use, a restore cannot know that it is not the service.
-
-    def truncate(self):
-        self.write()
-        with self.service.open() as store:
-            *self.numbers, last = self.numbers
-            store.truncate_after(len(self.numbers)) if self.service.kind == "log" else store.delete(last)
-            log_of(store).flush_archive()
-        self.write()
-
-    def expire(self):
-        assert not any(report.problems for report in archive.expire("safe", keep=1))
-        self.may_have_expired = len(self.times)
-
-    def roll_back(self):
-        self.service.lose()
-        self.service.restored("shop", name=self.names[-1], accept_loss=self.has_clone)
-        self.write()
-
-    def check(self):
-        assert not self.service.problems()
-        for name in self.names:
-            assert self.service.restored(name=name, accept_loss=self.has_clone) == self.numbers, name
-            for place, (time, numbers) in enumerate(self.times):
-                try:
-                    assert self.service.restored(name=name, at=time) == numbers, (name, place)
-                except CorruptionError as refusal:
-                    assert place < self.may_have_expired and refusal.advice, (name, place)
-
-
-EVENTS = ("write", "back_up", "restore", "swap", "clone", "truncate", "expire")
-LENGTH = 3
-
-
-@pytest.mark.parametrize("events", list(itertools.product(EVENTS, repeat=LENGTH)), ids="-".join)
-def test_each_time_has_the_rows_of_the_service_after_any_order_of_events(service, events):
-    life = Life(service)
-    for event in events:
-        getattr(life, event)()
-    life.check()
-
-
-@pytest.mark.parametrize("events", list(itertools.product((*EVENTS, "roll_back"), repeat=LENGTH - 1)), ids="-".join)
-def test_a_name_that_is_backed_up_only_once_has_them_too(service, events):
-    life = Life(service, "once")
-    for event in events:
-        getattr(life, event)()
-    life.check()

@@ -18,7 +18,6 @@ from kudu_servers.base import generic
 from kudu_servers.base import server as base
 from kudu_servers.tserver import clock_check
 from kudu_servers.tserver.server import TabletServer
-from kudu_storage import Log
 from kudu_storage._native.base import HybridClock, system_us
 from kudu_storage.client.admin.health import judge
 from kudu_storage.client.admin.survey import SurveySettings, survey
@@ -26,6 +25,7 @@ from kudu_storage.client.cluster.addresses import Address
 from kudu_storage.client.cluster.cluster import Cluster
 from kudu_storage.common.hybrid_time import AHEAD_US_MAX, from_micros, to_micros
 from kudu_storage.errors import ClusterError, RemoteError
+from kudu_storage.wal.log import BaseLog
 
 pytestmark = pytest.mark.simulated
 
@@ -134,7 +134,7 @@ async def test_a_held_back_server_measures_ages_by_the_masters_time(tmp_path: Pa
     """By the machine's clock, history and write results would expire at once, and no replica would ever catch up."""
     true_ns, month_us = time.time_ns, 30 * 24 * HOUR_US
     monkeypatch.setattr(generic, "system_us", lambda: true_ns() // 1000)
-    monkeypatch.setattr(Log, "may_have_lost_tail", True)
+    monkeypatch.setattr(BaseLog, "may_have_lost_tail", True)
     async with Stage(tmp_path) as stage:
         await stage.master()
         client, server = await connected(stage), await stage.tserver("wrong")

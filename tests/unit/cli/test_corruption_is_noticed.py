@@ -21,7 +21,7 @@ from support.corruptions import (
 import kudu_storage
 from kudu_storage import Log, Tablet
 from kudu_storage.errors import BlankSegment, Contradiction, InternalError
-from kudu_storage.replay import new_tablet, rebuild
+from kudu_storage.recovery.rebuilds import new_tablet, rebuild
 
 OPTIONS: dict[str, Any] = {"durability": "os", "maintenance": "manual"}
 # For each file of a replica, the commands that read it.

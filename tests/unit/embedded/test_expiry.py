@@ -19,10 +19,10 @@ from kudu_storage import Tablet
 from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.changes import Checkpoint, Deleted
 from kudu_storage.common import retention_clock
-from kudu_storage.embedded.expiry import clock, passes, thread
-from kudu_storage.embedded.expiry.ttl import Ttl
 from kudu_storage.errors import InvalidArgument, NoSpace, ReadOnly, SchemaMismatch, TabletClosed, WrongType
 from kudu_storage.table import row_changes
+from kudu_storage.tablet.expiry import clock, passes, thread
+from kudu_storage.tablet.expiry.ttl import Ttl
 from kudu_storage.tablet.scheduler import process_scheduler
 
 TTL = "seen", "30d"

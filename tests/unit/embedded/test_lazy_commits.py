@@ -15,9 +15,9 @@ from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.changes import Upserted
 from kudu_storage.cli.main import root
 from kudu_storage.common.background import threads
-from kudu_storage.embedded.backends import log_sink
 from kudu_storage.errors import NoSpace, RowErrors
 from kudu_storage.replay import replay
+from kudu_storage.tablet.backends import log_sink
 
 SCHEMA = schema_of({"id": "int64 key", "n": "int64"})
 BEFORE = [(1, 1), (2, 2)]

@@ -10,8 +10,6 @@ from support.files.way_out import SCHEMA, Store, command_in, value_of
 from support.wal.stored_faults import batches_of, overwrite
 
 from kudu_storage import Log, Tablet, archive, repair
-from kudu_storage.embedded.repair.api import run_repair
-from kudu_storage.embedded.repair.request import Request
 from kudu_storage.errors import (
     CheckpointExpired,
     CorruptionError,
@@ -26,6 +24,8 @@ from kudu_storage.fs import Disk
 from kudu_storage.fs.consensus_metadata import Peer, rewrite_config
 from kudu_storage.fs.files import kinds
 from kudu_storage.fs.roots import server_roots
+from kudu_storage.recovery.repair.api import run_repair
+from kudu_storage.recovery.repair.request import Request
 from kudu_storage.wal.number_file import NumberFile
 
 

@@ -8,8 +8,8 @@ from support.sharing import people_schema
 
 from kudu_storage import Log, Tablet
 from kudu_storage._native.testing import RecordingDisk
-from kudu_storage.embedded.backends import overdue
 from kudu_storage.fs.blocks import container_loader
+from kudu_storage.tablet.backends import overdue
 from kudu_storage.wal.log import backend as log_module
 
 KEY = b"k" * 32
@@ -38,15 +38,15 @@ def upsert(tablet, key, name):
 
 
 @pytest.mark.parametrize("key", [None, KEY], ids=["plain", "encrypted"])
-def test_a_killed_programs_segments_are_archived_and_collected(tmp_path, key, monkeypatch):
-    monkeypatch.setattr("kudu_storage.wal.lineage.identity_of", lambda _: "log")     # The copies stand for one log.
+def test_a_killed_programs_segments_are_archived_and_collected(tmp_path, key):
     for run in range(3 * OPENINGS_MAX):
-        with Log.open(tmp_path / str(run), create=True, auto_gc=True, key=key, archive=tmp_path / "archive") as log:
+        with Log.open(tmp_path / str(run), create=True, auto_gc=True, key=key, archive=tmp_path / "archive",
+                      archive_name="log") as log:       # The copies stand for one log.
             log.append(b"ran").wait()
             shutil.copytree(log.path, tmp_path / str(run + 1), ignore=shutil.ignore_patterns("index.*"))
             assert len(log.segments()) <= OPENINGS_MAX
             log._backend.writable().archive.suspend()      # A killed program does not archive its last segment.
-    (timeline,) = (tmp_path / "archive").iterdir()
+    (timeline,) = (tmp_path / "archive").glob("[0-9a-f]*")
     assert len(list(timeline.glob("wal-*"))) >= 2 * OPENINGS_MAX
 
 

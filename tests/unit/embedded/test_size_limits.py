@@ -5,10 +5,10 @@ import pytest
 
 from kudu_storage import Tablet, schema_of
 from kudu_storage._native.rows import RowBatch
-from kudu_storage.embedded.backends.log_sink import WalSink
 from kudu_storage.errors import RowErrors, RowInvalid
 from kudu_storage.schema.keys import encode_key
 from kudu_storage.schema.row_codec import RowOp
+from kudu_storage.tablet.backends.log_sink import WalSink
 
 SCHEMA = schema_of({"key": "string key", "version": "int64"})
 BLOBS = schema_of({"id": "int64 key", "a": "binary", "b": "binary"})

@@ -19,8 +19,8 @@ from support.waiting import wait_for_scheduler
 import kudu_storage.client as kudu
 from kudu_storage import Tablet
 from kudu_storage._native.testing import RecordingDisk
-from kudu_storage.embedded.backends import recovery
 from kudu_storage.errors import MemoryBackpressure, TabletClosed, Unsupported
+from kudu_storage.tablet.backends import recovery
 from kudu_storage.tablet.maintenance.op_scores import MaintenancePolicy
 from kudu_storage.tablet.maintenance.policies import Action, Policy
 from kudu_storage.tablet.replica.lifecycle.maintained import SchedulerBudget

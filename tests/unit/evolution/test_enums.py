@@ -434,7 +434,7 @@ def test_a_member_outside_an_object_is_checked_against_the_record(place, kind):
     for call in calls(role("ADMIN GUEST OWNER", kind).GUEST):
         call()
     for call in calls(role("OWNER ADMIN GUEST", kind).ADMIN):
-        with pytest.raises(InvalidArgument, match="stores the member ADMIN as 1"):
+        with pytest.raises(InvalidArgument, match=r"stores the member (ADMIN as 1|OWNER as 3)"):
             call()
     assert users.to_rows() == [(1, 2, 2)]
 

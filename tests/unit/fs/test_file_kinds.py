@@ -46,8 +46,8 @@ def test_a_store_and_its_copies_have_only_the_files_that_are_declared_for_them(t
         assert done.returncode == 0, done
     kinds_in(repository, lambda path, root: kind_of(Place.ARCHIVE, str(path.relative_to(root))))
 
-    # A copy makes its own locks, indexes and markers. The generation is copied only if it shows a fault.
-    made = {kinds.LOCK, kinds.INDEX, kinds.BACKUP, kinds.RESTORED, kinds.GENERATION, kinds.LOG_KEY}
+    # A copy makes its own locks, indexes and records. The generation is copied only if it shows a fault.
+    made = {kinds.LOCK, kinds.INDEX, kinds.BACKUP, kinds.STANDING, kinds.TRUNCATIONS, kinds.GENERATION, kinds.LOG_KEY}
     for copy, carried in (store.backup, Carried.BACKUP), (restored, Carried.RESTORE), (repaired, Carried.REPAIR):
         expected = {kind for kind in own if carried in kind.carried and (copy != repaired or Place.LOG in kind.place)}
         assert kinds_in(copy) - made == expected - made, carried

@@ -82,7 +82,7 @@ def test_a_log_is_rebuilt_as_of_each_time(times: list[int]) -> None:
 
 
 def test_the_backup_of_a_log_without_entries_is_continued_from_its_first_segment() -> None:
-    with Log.open("log", create=True, key=KEY) as log:
+    with Log.open("log", create=True, key=KEY, archive="archive") as log:
         log.consumer("mail").close()
         log.backup("backup")
     append(b"a", key=KEY)
@@ -125,10 +125,7 @@ def test_what_precedes_a_gap_can_be_rebuilt(times: list[int]) -> None:
 def test_a_restored_log_begins_a_history_of_its_own() -> None:
     shutil.copytree("backup", "restored")
     append(b"x", b"y", path="restored", backup="later")
-    first, second = sorted(Path("archive").iterdir())
-    with pytest.raises(InvalidArgument, match="2 histories") as raised:
-        rebuild("backup", "new", archive="archive")
-    assert str(second) in str(raised.value)
+    first, second = sorted(Path("archive").glob("?" * 32 + "*"))
     for source, archive, expected in (("backup", first, b"abcde"), ("backup", second, b"axy"),
                                       ("later", "archive", b"axy")):
         rebuild(source, out := f"{source}-{expected.decode()}", archive=archive)
@@ -156,7 +153,7 @@ def test_an_archive_of_other_logs_is_not_taken_for_an_empty_one() -> None:
         with pytest.raises(NotFound):
             rebuild("backup", "new", archive=archive)
     with pytest.raises(Contradiction, match="another tablet or log"):
-        rebuild("backup", "new", archive=next(Path("elsewhere").iterdir()))
+        rebuild("backup", "new", archive=next(Path("elsewhere").glob("[0-9a-f]*")))
 
 
 def test_a_rotated_key_needs_the_old_one_too_and_the_result_has_the_new_one() -> None:
@@ -181,7 +178,7 @@ def test_the_archive_of_an_encrypted_tablet_is_enough_if_it_begins_with_the_tabl
     with life.open() as tablet:
         life.run(tablet, 10)
     forget_keys()
-    rebuild(next(life.archive.iterdir()), "new", key=life.key)
+    rebuild(next(life.archive.glob("[0-9a-f]*")), "new", key=life.key)
     forget_keys()
     assert rows_in("new", life.key) == life.rows
 
@@ -270,10 +267,10 @@ def test_the_tables_of_a_backup_are_rebuilt_together_or_not_at_all(quiet: int) -
 def test_a_table_that_was_created_after_the_backup_is_named_and_can_be_added() -> None:
     table("orders", 1)
     backup_directory("shop", "backup")
-    [before] = Path("archive").iterdir()
+    [before] = Path("archive").glob("?" * 32 + "*")
     assert "backup lacks" not in run("backup", "--archive", "archive", "--rebuild", "first").output
     table("refunds", 2)
-    [later] = set(Path("archive").iterdir()) - {before}
+    [later] = set(Path("archive").glob("?" * 32 + "*")) - {before}
     assert later.name in rebuild("backup", "other", archive="archive")[0].notes[-1]
     assert later.name in run("backup", "--archive", "archive", "--rebuild", "new").stderr
     assert run(later, "--rebuild", "new", "--table-name", "refunds").exit_code == 0
@@ -305,4 +302,4 @@ def test_an_archive_that_is_unmounted_holds_the_log_until_it_is_back() -> None:
         os.rename("disk", "archive")
         log.append(b"c").wait()
         log.flush_archive()
-    assert [archived(sequence).parent for sequence in (1, 2, 3)] == [*Path("archive").iterdir()] * 3
+    assert [archived(sequence).parent for sequence in (1, 2, 3)] == [*Path("archive").glob("?" * 32 + "*")] * 3

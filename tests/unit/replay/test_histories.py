@@ -4,6 +4,7 @@ import os
 import shutil
 import time
 import tracemalloc
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -18,11 +19,19 @@ from kudu_storage.archive import restore
 from kudu_storage.cli.replay import replay as command
 from kudu_storage.common.hybrid_time import from_micros
 from kudu_storage.common.protos import pb
-from kudu_storage.errors import Contradiction, CorruptionError, InvalidArgument, MissingOperations, NotFound
+from kudu_storage.errors import (
+    Contradiction,
+    CorruptionError,
+    DirectoryOutdated,
+    InvalidArgument,
+    MissingOperations,
+    NotFound,
+)
 from kudu_storage.fs.files.layout import segment_name
-from kudu_storage.replay import new_log
+from kudu_storage.recovery.rebuilds import new_log
 from kudu_storage.wal.archive.history.continuation import Archive
 from kudu_storage.wal.backup.manifest import MANIFEST, recorded_end
+from kudu_storage.wal.log.opening import open_log
 from kudu_storage.wal.reader import open_segment
 
 ID = "ab" * 16
@@ -237,27 +246,33 @@ def before_drill() -> int:
     return before
 
 
-def test_a_copy_that_continues_a_quiet_log_is_a_branch(before_drill: int) -> None:
-    with pytest.raises(InvalidArgument, match=r"2 histories.*/log until.*/drill until"):
-        rebuilt()
+def test_a_backup_is_continued_by_its_own_service_and_not_by_a_copy(before_drill: int) -> None:
+    assert rebuilt() == "abc"
     assert rebuilt(branch=ID) == rebuilt(at=before_drill, allow_short_log=True) == "abc"
     assert rebuilt(branch=f"{ID}.2") == rebuilt(archive=f"archive/{ID}.2") == "abcX"
     done = CliRunner().invoke(command, ["backup", "--archive", "archive", "--branch", f"{ID}.2", "--rebuild", "out"])
     assert done.exit_code == 0 and "entries 1 to 4" in done.output
 
 
-def test_a_choice_holds_until_another_branch_goes_on(before_drill: int) -> None:
-    choose(f"{ID}.2")
-    assert rebuilt() == "abcX" and rebuilt(at=before_drill, allow_short_log=True) == "abc"
-    with opened() as log:
-        add(log, "d")
-    with pytest.raises(InvalidArgument, match="2 histories"):
-        rebuilt()
-    choose(ID)
-    assert rebuilt() == "abcd"
-    backup_directory("drill", "of-drill")
+def test_a_choice_between_clones_holds_until_the_other_goes_on() -> None:
+    unnamed = partial(open_log, create=True, tablet_id=ID, archive="archive")       # as a server's logs are
+    with unnamed("log") as log:
+        add(log, "a")
+        log.backup("backup")
+    shutil.copytree("log", "clone")
+    for path, letter in ("log", "b"), ("clone", "X"):
+        with unnamed(path) as log:
+            add(log, letter)
+    for chosen, letters in (f"{ID}.2", "aX"), (f"{ID}.3", "abc"):
+        with pytest.raises(InvalidArgument, match="2 histories"):
+            rebuilt()
+        choose(chosen)
+        assert rebuilt() == letters
+        with unnamed("log") as log:
+            add(log, "c")
+    backup_directory("clone", "of-clone")
     with pytest.raises(Contradiction, match="abandoned branch"):
-        rebuilt("of-drill")
+        rebuilt("of-clone")
 
 
 @pytest.mark.parametrize("options", [{"branch": f"{ID}.3"}, {"branch": "other"}, {"branch": [ID, f"{ID}.2"]},
@@ -276,22 +291,14 @@ def test_a_drill_does_not_pass_for_a_log_whose_last_segment_is_not_archived_yet(
         log.backup("backup")
         with opened(shutil.copytree("backup", "drill")) as drill:
             add(drill, "X")
-        with pytest.raises(InvalidArgument, match="archive choose"):
-            rebuilt()
+        if archived:
+            assert rebuilt() == "ab"
+        else:
+            with pytest.raises(NotFound, match="only from copies"):
+                rebuilt()
 
 
-def test_a_timeline_without_an_owner_goes_to_its_log_and_not_to_a_restored_backup() -> None:
-    with opened() as log:
-        add(log, "a")
-    backup_directory("log", "backup")
-    as_of_release_0_5()
-    for path, letter in (shutil.copytree("backup", "drill"), "X"), (shutil.move("log", "renamed"), "b"):
-        with opened(path) as log:
-            add(log, letter)
-    assert (rebuilt(branch=ID), rebuilt(branch=f"{ID}.2")) == ("ab", "aX")
-
-
-def test_a_log_that_is_restored_into_its_own_directory_is_a_branch_too() -> None:
+def test_a_log_that_is_rebuilt_in_its_own_directory_must_be_told_to_take_over() -> None:
     with opened() as log:
         add(log, "a")
         log.backup("backup")
@@ -301,11 +308,11 @@ def test_a_log_that_is_restored_into_its_own_directory_is_a_branch_too() -> None
     for path in list(Path("log").iterdir()):
         path.unlink()
     rebuild("backup", "log", archive="archive", at=between)
+    with pytest.raises(DirectoryOutdated, match="does not continue"):
+        opened()
+    store_backup("log", "archive", take_over=True)
     with opened() as log:
         add(log, "b")
-    with pytest.raises(InvalidArgument, match="2 histories"):
-        rebuilt()
-    choose(f"{ID}.2")
     assert (rebuilt(), rebuilt(at=before_restoring, allow_short_log=True)) == ("ab", "aX")
 
 
@@ -331,9 +338,7 @@ def test_a_drill_from_before_a_truncation_does_not_pass_for_a_log_that_has_moved
         add(log, "b")
     opened(shutil.copytree("backup", "drill")).close()
     opened(shutil.copytree(shutil.move("log", "old"), "log")).close()
-    with pytest.raises(InvalidArgument, match="2 histories"):
-        rebuilt(at=between)
-    assert rebuilt(at=between, branch=f"{ID}.4") == "a"
+    assert rebuilt(at=between) == "a"
 
 
 @pytest.fixture
@@ -375,7 +380,7 @@ def test_a_drill_does_not_revive_an_abandoned_backup_that_names_no_directory() -
     choose(f"{ID}.2")
     with opened(shutil.copytree("backup", "drill")) as drill:
         add(drill, "D")
-    with pytest.raises(InvalidArgument, match="another directory"):
+    with pytest.raises(InvalidArgument, match="several services"):
         rebuilt()
 
 

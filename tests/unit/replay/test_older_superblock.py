@@ -17,8 +17,8 @@ from kudu_storage.errors import Contradiction, CorruptionError, OutdatedSuperblo
 from kudu_storage.fs.blocks import open_block_manager
 from kudu_storage.fs.files.layout import find_tablets
 from kudu_storage.fs.files.pb_container import read_single, write_single
+from kudu_storage.recovery.rebuilds.rebuild import digest_of, rebuild_checked
 from kudu_storage.replay import replay, replay_files
-from kudu_storage.replay.rebuild import digest_of, rebuild_checked
 from kudu_storage.tablet.bootstrap import log_replay
 from kudu_storage.tablet.bootstrap.log.generation import Generation, generation_file
 from kudu_storage.wal.retention import RetentionPolicy

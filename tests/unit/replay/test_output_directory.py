@@ -13,7 +13,7 @@ from kudu_storage import Log, Tablet, backup_directory, rebuild, schema_of
 from kudu_storage._native.base import Disk
 from kudu_storage.errors import DirectoryLocked, InvalidArgument, KuduStorageError
 from kudu_storage.fs.files.permissions import Permissions
-from kudu_storage.replay import output_directory
+from kudu_storage.recovery.rebuilds import output_directory
 
 SCHEMA = schema_of({"id": "int64 key"})
 SERVICE = 61001
@@ -140,7 +140,7 @@ def test_a_killed_rebuild_beside_other_tables_leaves_nothing_after_the_next(kind
 
     rebuild("source", "out")
     with monkeypatch.context() as patch, pytest.raises(KeyboardInterrupt):
-        patch.setattr(sys.modules["kudu_storage.replay.rebuild"], "write_superblock", killed)
+        patch.setattr(sys.modules["kudu_storage.recovery.rebuilds.rebuild"], "write_superblock", killed)
         rebuild("source", "out", table_name="second")
     assert len(os.listdir("killed/wals")) == 2
     rebuild("source", "killed", table_name="second")

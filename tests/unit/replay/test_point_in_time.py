@@ -78,7 +78,7 @@ def check_rebuilds(life: Life, count: int) -> None:
 
 def spoil(life: Life, archive: Path) -> Path:
     """Remove, cut or replace one archived segment, and return its path."""
-    [timeline] = archive.iterdir()
+    [timeline] = archive.glob("[0-9a-f]*")
     foreign = {path.name: path for path in (life.root / "other-archive").glob("*/wal-*")
                if (own := timeline / path.name).exists() and path.read_bytes()[64:] != own.read_bytes()[64:]}
     fault = life.random.choice(["remove", "cut", "replace"])

@@ -16,7 +16,7 @@ from kudu_storage.fs.file_system import check_file_system, server_instance
 from kudu_storage.fs.files.layout import TabletFiles, find_tablet, find_tablets
 from kudu_storage.fs.roots import server_roots
 from kudu_storage.fs.superblock import read_superblock
-from kudu_storage.replay.rebuild import digest_of, rebuild, rebuild_checked
+from kudu_storage.recovery.rebuilds.rebuild import digest_of, rebuild, rebuild_checked
 from kudu_storage.tablet.bootstrap.log_replay import Replay, replay_files
 from kudu_storage.wal.tools.verify import verify
 

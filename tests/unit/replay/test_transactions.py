@@ -15,9 +15,9 @@ from kudu_storage.errors import Unsupported
 from kudu_storage.fs.files.layout import find_tablet, find_tablets
 from kudu_storage.fs.roots import server_roots
 from kudu_storage.fs.superblock import read_superblock
+from kudu_storage.recovery.rebuilds.new_tablet import rebuild_as_new_tablet
+from kudu_storage.recovery.rebuilds.rebuild import rebuild
 from kudu_storage.replay import replay
-from kudu_storage.replay.new_tablet import rebuild_as_new_tablet
-from kudu_storage.replay.rebuild import rebuild
 from kudu_storage.schema.builder import with_column_ids
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.schema import Schema

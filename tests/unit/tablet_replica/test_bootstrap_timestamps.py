@@ -11,9 +11,9 @@ from kudu_storage import Tablet
 from kudu_storage.common.protos import message_class
 from kudu_storage.fs.blocks import open_block_manager
 from kudu_storage.fs.files.layout import find_tablets
+from kudu_storage.recovery.rebuilds.rebuild import rebuild
 from kudu_storage.replay import replay
 from kudu_storage.replay.comparison import compare_replicas
-from kudu_storage.replay.rebuild import rebuild
 from kudu_storage.schema.row_codec import RowOp
 
 COMMIT_WAIT = 2

@@ -14,6 +14,7 @@ from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.tablet.bootstrap import recovered_rows
 from kudu_storage.tablet.replica.replicated import STALE, recovery
 from kudu_storage.tablet.replica.replicated.log_retention import REPLACED_OWNER
+from kudu_storage.wal.log import BaseLog
 
 WIDE = wider(SCHEMA, "n")
 
@@ -318,7 +319,7 @@ def test_log_gc_keeps_a_schema_change_whenever_an_anchor_is_released(follower, m
             copy.release()
         return plans[-1]
 
-    monkeypatch.setattr(Log, "gc_plan", plan_and_release)
+    monkeypatch.setattr(BaseLog, "gc_plan", plan_and_release)
     follower.store.kept.collect_log()
     assert follower.store.log.first_index <= 3
     follower.open()

@@ -326,7 +326,8 @@ def test_the_archive_of_a_private_log_is_private(private):
     os.chmod(private, 0o700)
     with open_log(path="home/log", key=b"k" * 32) as log:
         write(log, 1)
-    assert {path.stat().st_mode & 0o077 for path in Path("archive").rglob("*")} == {0}
+    assert {path.stat().st_mode & 0o077 for path in Path("archive").rglob("*")
+            if path.name != "kudu-storage.backups"} == {0}      # Other services share that one.
 
 
 @pytest.mark.as_root

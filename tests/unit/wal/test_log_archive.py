@@ -44,7 +44,7 @@ def segments_in(directory):
 def archived(tmp_path):
     """Return the sequence numbers in each timeline."""
     return {parse_timeline(path.name)[1]: [int(name[4:]) for name in segments_in(path)]
-            for path in (tmp_path / "archive").iterdir()}
+            for path in (tmp_path / "archive").glob(f"{ID}*")}
 
 
 def add_segments(log, count):
@@ -169,14 +169,14 @@ def test_without_threads_callers_do_the_work(tmp_path, opened, monkeypatch, capl
 
 # -- timelines ---------------------------------------------------------------------------------------------------------
 @KEYED
-def test_a_restored_copy_gets_a_timeline_and_each_copy_finds_its_own_again(tmp_path, opened, key, caplog):
+def test_a_restored_copy_gets_a_timeline_and_each_copy_finds_its_own_again(tmp_path, opened, key):
     with opened(key=key) as log:
         add_segments(log, 2)
     shutil.copytree(tmp_path / "log", tmp_path / "copy")
     for name in ("log", "copy", "log", "copy"):
         with opened(name, key=key) as log:
             add_segments(log, 1)
-    assert archived(tmp_path) == {1: [1, 2, 3, 4], 2: [1, 2, 3, 4]} and caplog.text.count(f"timeline {ID}.2") == 1
+    assert archived(tmp_path) == {1: [1, 2, 3, 4], 2: [1, 2, 3, 4]}
     for name, timeline in (("log", ID), ("copy", f"{ID}.2")):
         assert segments_in(tmp_path / name) == segments_in(tmp_path / "archive" / timeline)
 
@@ -385,7 +385,7 @@ def test_a_forked_child_archives_its_own_log_and_exit_archives_an_open_one(tmp_p
     done = subprocess.run([sys.executable, "-W", "ignore::DeprecationWarning", "-c", LEFT_OPEN, tmp_path, threads],
                           capture_output=True, text=True, timeout=120)
     assert (done.returncode, done.stderr) == (0, "")
-    assert sorted(map(segments_in, (tmp_path / "archive").iterdir()), key=len) == [
+    assert sorted(map(segments_in, (tmp_path / "archive").glob("[0-9a-f]*")), key=len) == [
         segments_in(tmp_path / "child"), segments_in(tmp_path / "log")]
 
 
@@ -418,5 +418,5 @@ def test_the_last_worker_archives_the_rest(tmp_path, kind, count):
     done = subprocess.run([sys.executable, "-c", WORKERS, kind, str(count)], cwd=tmp_path, capture_output=True,
                           text=True, timeout=120)
     assert (done.returncode, done.stderr) == (0, "")
-    [timeline] = (tmp_path / "archive").iterdir()
+    [timeline] = (tmp_path / "archive").glob("[0-9a-f]*")
     assert rebuild(timeline, tmp_path / "new")[0].count == sum(30 * number + 1 for number in range(count))

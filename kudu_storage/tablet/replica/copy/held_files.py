@@ -42,7 +42,7 @@ from kudu_storage.fs.roots import ServerRoots
 from kudu_storage.fs.superblock import TYPE, read_superblock
 from kudu_storage.tablet.stores.metadata import TabletMetadata
 from kudu_storage.wal.anchors import Anchor
-from kudu_storage.wal.log import Log
+from kudu_storage.wal.log import BaseLog
 from kudu_storage.wal.log_inspection import verify_written
 from kudu_storage.wal.reader import Segment
 from kudu_storage.wal.retention import SegmentFacts
@@ -193,7 +193,7 @@ def anchor_index(segments: Sequence[SegmentFacts], position: int) -> int:
 class FileHolder:
     """Pins the files of a tablet that is open for writing in this process. `verifies` applies to its segments."""
 
-    def __init__(self, metadata: TabletMetadata, log: Log, cmeta_path: Path, blocks: BlockManager, *,
+    def __init__(self, metadata: TabletMetadata, log: BaseLog, cmeta_path: Path, blocks: BlockManager, *,
                  verifies: bool = False) -> None:
         self._open_segment = _VerifiedSegment if verifies else _SegmentFile
         self._metadata, self._log, self._cmeta_path, self._blocks = metadata, log, cmeta_path, blocks

@@ -7,7 +7,8 @@ from kudu_storage.fs.files import kinds
 from kudu_storage.fs.files.checked_json import load_record, replace_record
 from kudu_storage.fs.files.layout import TabletFiles
 from kudu_storage.wal.fill.acknowledged import evidence_of, last_acknowledged
-from kudu_storage.wal.log import Log
+from kudu_storage.wal.log import BaseLog
+from kudu_storage.wal.log.opening import open_read_only
 from kudu_storage.wal.reader import list_segments
 
 Operation = tuple[int, int, int]        # term, index and timestamp
@@ -45,5 +46,5 @@ def last_logged_op_id(files: TabletFiles) -> OpId | None:
     """Return the last OpId in the replica's log, or None if it has none. Raises CorruptionError or DiskError."""
     if files.log_dir is None or not list_segments(files.log_dir):
         return None
-    with Log.open(files.log_dir, read_only=True) as log:
+    with open_read_only(BaseLog, files.log_dir) as log:
         return log.last if log.last.index else None

@@ -29,7 +29,7 @@ from kudu_storage.tablet.maintenance.policies import Action, Policy, possible_ac
 from kudu_storage.tablet.scheduler import Scheduler
 from kudu_storage.tablet.stores.ports import LogOwner
 from kudu_storage.tablet.stores.view import View
-from kudu_storage.wal.log import Log
+from kudu_storage.wal.log import BaseLog
 
 _BEYOND_INDEX: Final = 1 << 62      # no closed segment holds an operation from it on
 
@@ -39,7 +39,7 @@ class MaintainedTablet:
     anchors.
     """
 
-    def __init__(self, leader: LogOwner, log: Log, maintenance: Maintenance, *,
+    def __init__(self, leader: LogOwner, log: BaseLog, maintenance: Maintenance, *,
                  clock: Callable[[], float] = time.time) -> None:
         self.tablet_id = leader.rows.tablet_id
         self._leader = leader

@@ -31,7 +31,7 @@ from kudu_storage.tablet.stores.rows import TabletRows
 from kudu_storage.tablet.stores.superblock_extras import stored_history_mark, stored_term_starts
 from kudu_storage.tablet.stores.view import MemStore, View
 from kudu_storage.tablet.writes.log_messages import alter_commit, alter_schema, no_op_commit, outdated_alter_commit
-from kudu_storage.wal.log import Log
+from kudu_storage.wal.log import BaseLog
 
 _log = get_logger(__name__)
 
@@ -77,7 +77,7 @@ def _first_unflushed_indexes(view: View, superblock: pb.TabletSuperBlockPB) -> I
 NO_OP, WRITE_OP, ALTER_SCHEMA_OP, CHANGE_CONFIG_OP = 1, 3, 4, 5
 
 
-def rows_of(superblock: Superblock, recovered: RecoveredRows, metadata: TabletMetadata, log: Log, *,
+def rows_of(superblock: Superblock, recovered: RecoveredRows, metadata: TabletMetadata, log: BaseLog, *,
             history_seconds: int | None, limits: RowLimits | None, is_numbered: bool = False,
             clock: Callable[[], int] = system_us) -> TabletRows:
     """Build the tablet's rows from the replayed state. Operations without a COMMIT are not applied yet.
@@ -144,7 +144,7 @@ def lacks_alteration(superblock: Superblock, recovered: RecoveredRows) -> bool:
         (change := schema_change_of(one)) is not None and change.version >= version for one in recovered.pending)
 
 
-def log_lost_alteration(superblock: Superblock, recovered: RecoveredRows, log: Log, term: int) -> None:
+def log_lost_alteration(superblock: Superblock, recovered: RecoveredRows, log: BaseLog, term: int) -> None:
     """Append the superblock's schema as a pending ALTER, or new writes would be replayed with the old columns.
 
     Only a replica without peers may do so, and it must then replay its log again.

@@ -24,7 +24,7 @@ from kudu_storage.fs.files.layout import segment_name
 from kudu_storage.tablet.replica.replicated.results_file import results_bytes, write_results
 from kudu_storage.tablet.stores.rows import IN_FLIGHT_OWNER, TabletRows
 from kudu_storage.wal.anchors import Anchor, AnchorKind
-from kudu_storage.wal.log import Log
+from kudu_storage.wal.log import BaseLog
 from kudu_storage.wal.manifest import record_start
 from kudu_storage.wal.reader import list_segments, open_segment
 from kudu_storage.wal.retention import GcPlan
@@ -66,7 +66,7 @@ class KeptLog:
     """Implements tablet.ports.LogOwner. `alterations` lists (index, schema version) of the schema changes in the log.
     """
 
-    def __init__(self, log: Log, rows: TabletRows, results: WriteResults, alterations: Iterable[tuple[int, int]], *,
+    def __init__(self, log: BaseLog, rows: TabletRows, results: WriteResults, alterations: Iterable[tuple[int, int]], *,
                  segments_max: int, disk: Disk) -> None:
         self.log = log
         self.rows = rows

@@ -14,7 +14,7 @@ from kudu_storage.fs.files.layout import WALS, segment_sequence
 from kudu_storage.fs.roots import ServerRoots
 from kudu_storage.tablet.replica.copy.salvage import salvage_tail
 from kudu_storage.wal.fill.torn_tail import UnsyncedLoss, keep_torn_tail
-from kudu_storage.wal.log import Log
+from kudu_storage.wal.log import BaseLog
 from kudu_storage.wal.loss_record import read_losses, record_losses
 
 _log = logging.getLogger(__name__)
@@ -60,7 +60,7 @@ def record_unsynced_loss(roots: ServerRoots, blocks: BlockManager, tablet_id: st
 class LostTail:
     """Whether the log may have lost its tail (`is_possible`). The owner clears that once the replica has caught up."""
 
-    def __init__(self, log: Log, disk: Disk, *, is_synced: bool) -> None:
+    def __init__(self, log: BaseLog, disk: Disk, *, is_synced: bool) -> None:
         self._directory, self._disk = log.path, disk
         self.is_possible = log.last.index > 0 and (log.may_have_lost_tail or read_losses(log.path).may_lack_tail)
         with contextlib.suppress(NoSpace):      # A replica must open on a full disk too.

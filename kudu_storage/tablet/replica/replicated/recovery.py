@@ -38,7 +38,7 @@ from kudu_storage.tablet.stores.auto_increment import stored_counter
 from kudu_storage.tablet.stores.limits import RowLimits
 from kudu_storage.tablet.stores.metadata import SchemaChange, SuperblockChange, TabletMetadata
 from kudu_storage.tablet.stores.rows import TabletRows
-from kudu_storage.wal.log import Log
+from kudu_storage.wal.log import BaseLog
 from kudu_storage.wal.log_batches import entry_bytes
 from kudu_storage.wal.log_scan import LogScan
 from kudu_storage.wal.reader import list_segments
@@ -90,7 +90,7 @@ def prepare_log_directory(files: TabletFiles, superblock: Superblock, consensus:
         disk.sync_dir(str(directory.parent))
 
 
-def recover_replica(files: TabletFiles, superblock: Superblock, metadata: TabletMetadata, log: Log,
+def recover_replica(files: TabletFiles, superblock: Superblock, metadata: TabletMetadata, log: BaseLog,
                     blocks: BlockManager, cache: BlockCache, *, history_seconds: int, limits: RowLimits,
                     clock: Callable[[], int], is_alone: bool = False) -> RecoveredReplica:
     """Replay the log into the replica's rows. Raises CorruptionError, Unsupported, DiskError, NoSuchBlock, NoSpace."""
@@ -142,7 +142,7 @@ def _remove_temporary_files(files: TabletFiles) -> None:
             path.unlink()
 
 
-def _with_request(operation: PendingOperation, log: Log) -> PendingOperation:
+def _with_request(operation: PendingOperation, log: BaseLog) -> PendingOperation:
     """Return the operation with its request, which is read again if replay did not keep it."""
     index = operation.index
     if operation.request is not None or operation.op_type != WRITE_OP:

@@ -28,7 +28,7 @@ from kudu_storage.tablet.stores.disk_rowset import BATCH_ROWS
 from kudu_storage.tablet.stores.limits import RowLimits
 from kudu_storage.tablet.stores.metadata import TabletMetadata
 from kudu_storage.tablet.stores.rows import TabletRows
-from kudu_storage.wal.log import Log
+from kudu_storage.wal.log.opening import open_log
 
 # Never reached: a leader bounds what is not committed, and a follower gets a window of that. A COMMIT cannot wait.
 _QUEUE_BYTES: Final = 2 << 30
@@ -61,7 +61,7 @@ class ReplicaStore:
             self.advise = Adviser(has_peers(consensus.message))
             is_synced = log_options.get("durability", "fsync") == "fsync"
             self.unsynced_loss = record_unsynced_loss(roots, tenant.blocks, tablet_id, self.disk, was_synced=is_synced)
-            self.log = Log.open(files.wal_dir, create=True, tablet_id=tablet_id, schema=superblock.schema,
+            self.log = open_log(files.wal_dir, create=True, tablet_id=tablet_id, schema=superblock.schema,
                                 schema_version=superblock.schema_version, disk=self.disk, queue_size=_QUEUE_BYTES,
                                 **log_options)
             opened.callback(self._close_log)

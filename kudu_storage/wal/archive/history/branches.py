@@ -21,7 +21,8 @@ from typing import NamedTuple
 from kudu_storage.common.hybrid_time import time_text
 from kudu_storage.common.opid import OpId
 from kudu_storage.errors import MissingKey
-from kudu_storage.wal.archive.history.stored_timeline import UNREADABLE, Outline, StoredTimeline
+from kudu_storage.wal.archive.history.stored_timeline import UNREADABLE, StoredTimeline
+from kudu_storage.wal.archive.outline import Outline
 from kudu_storage.wal.find_operation import find_operation
 from kudu_storage.wal.lineage import Truncation
 from kudu_storage.wal.log_inspection import first_entries
@@ -89,7 +90,7 @@ class Branch:
         parents = [branch for branch in holders if fits(branch.timeline)] \
             or [branch for branch in holders if goes_on_alike(branch.timeline)]
         return max(parents, default=None, key=lambda branch: (
-            branch.timeline.outline(sequence) is not None, self.has_directory_of(branch), branch.timeline.number))
+            branch.timeline.outline(sequence) is not None, self.has_owner_of(branch), branch.timeline.number))
 
     @property
     def first(self) -> int:
@@ -169,40 +170,17 @@ class Branch:
         return None
 
     # -- its relatives -------------------------------------------------------------------------------------------------
-    def has_directory_of(self, other: Branch) -> bool:
-        """Return whether one directory is known to have written both."""
-        return self.timeline.directory_id == other.timeline.directory_id != ""
-
-    def is_copy_of(self, other: Branch) -> bool:
-        """Return whether two directories are known to have written them."""
-        return "" != self.timeline.directory_id != other.timeline.directory_id != ""
-
-    def has_place_of(self, other: Branch) -> bool:
-        """Return whether both are known to have been written on the same host and at the same path."""
-        own, others = self.timeline.owner, other.timeline.owner
-        return own is not None and others is not None and own.place == others.place
-
-    def has_taken_place_of(self, older: Branch) -> bool:
-        """Return whether it went on from the very end of an older branch, and in its place."""
-        own = self.timeline.owner
-        return own is not None and self.has_place_of(older) and older.end_timestamp <= own.since \
-            and self.contains(older)
-
-    @cached_property
-    def in_use_since(self) -> int:
-        """When its directory, or one whose place that has taken, first archived the log. It is 0 if unknown."""
-        for older in self._older:
-            if self.has_directory_of(older) or self.has_taken_place_of(older):
-                return older.in_use_since
-        return 0 if self.timeline.owner is None else self.timeline.owner.since
+    def has_owner_of(self, other: Branch) -> bool:
+        """Return whether both are of one branch of a name. The surviving directory continues any."""
+        return self.timeline.is_surviving or self.timeline.directory_id == other.timeline.directory_id
 
     @property
     def truncations(self) -> tuple[Truncation, ...]:
         return () if self.timeline.owner is None else self.timeline.owner.truncations
 
     def truncation_of(self, older: Branch) -> Truncation | None:
-        """Return the truncation with which its directory has left an older branch."""
-        if not (self.truncations and self.has_directory_of(older)) or (end := older.outline(older.last)) is None:
+        """Return the truncation with which its log has left an older branch."""
+        if not self.truncations or (end := older.outline(older.last)) is None:
             return None
         return next((cut for cut in self.truncations if cut.has_removed(end.writer_id, older.last_index)), None)
 

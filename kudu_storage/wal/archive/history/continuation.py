@@ -3,7 +3,7 @@ import contextlib
 import os
 import shutil
 import tempfile
-from collections.abc import Container, Iterable
+from collections.abc import Callable, Container, Iterable
 from dataclasses import replace
 from pathlib import Path
 from typing import Self
@@ -11,23 +11,24 @@ from typing import Self
 from kudu_storage.errors import Contradiction, DiskError, InvalidArgument, NotFound
 from kudu_storage.fs.files.layout import ARCHIVED_KEYS, WALS, segment_sequence
 from kudu_storage.fs.files.presence import is_dir
-from kudu_storage.fs.object_stores.paths import Location, root_of
+from kudu_storage.fs.object_stores.paths import Location, RemotePath, root_of
 from kudu_storage.wal.archive.history import History, Route
 from kudu_storage.wal.archive.history.routes import OTHER_HISTORY, Fit, diverging, problem_at
 from kudu_storage.wal.archive.history.segments import Continuation, continuation_of
-from kudu_storage.wal.archive.history.stored_timeline import SPOILT, OnDownload, Outline, StoredTimeline
-from kudu_storage.wal.archive.layout import parse_timeline
+from kudu_storage.wal.archive.history.stored_timeline import SPOILT, OnDownload, StoredTimeline
+from kudu_storage.wal.archive.layout import parse_timeline, tablet_id_of
+from kudu_storage.wal.archive.outline import Outline
 from kudu_storage.wal.backup.later_writes import was_written
 from kudu_storage.wal.backup.manifest import LogEnd, recorded_end
-from kudu_storage.wal.lineage import directory_id
 from kudu_storage.wal.log_inspection import Found, surveyed
 from kudu_storage.wal.reader import list_segments, open_segment
+from kudu_storage.wal.standing import branch_of
 
 __all__ = ["Archive", "Continuation"]
 
 
 class Archive:
-    """An archive that is being read. Downloaded segments are kept under `scratch_parent` until close().
+    """An archive that is being read. Downloaded segments are kept under `scratch()` until close().
 
     Args:
         location: The archive, or one of its timelines, which then chooses that branch.
@@ -35,20 +36,23 @@ class Archive:
         surviving: The directories of logs, or roots with `wals`, whose newer segments count too.
         on_download: Gets the number of each downloaded segment, and that of the last one.
         noun: What errors call it.
+        may_be_missing: Take an archive that does not exist for an empty one.
 
     Raises InvalidArgument, NotFound, DiskError or MissingExtra.
     """
 
-    def __init__(self, location: str | os.PathLike[str], *, branches: Iterable[str] = (),
-                 surviving: Iterable[str | os.PathLike[str]] = (), scratch_parent: Path | None = None,
-                 on_download: OnDownload = lambda *_: None, noun: str = "archive") -> None:
-        self._root, self._noun = root_of(location), noun
-        if not is_dir(self._root):
+    def __init__(self, location: str | os.PathLike[str] | Location, *, branches: Iterable[str] = (),
+                 surviving: Iterable[str | os.PathLike[str]] = (), scratch: Callable[[], Path | None] = lambda: None,
+                 on_download: OnDownload = lambda *_: None, noun: str = "archive", may_be_missing: bool = False
+                 ) -> None:
+        self._root, self._noun = location if isinstance(location, RemotePath) else root_of(location), noun
+        self._listings: dict[Location, list[Location]] = {}
+        if not (self._listing(self._root) or may_be_missing or is_dir(self._root)):
             raise NotFound(f"the {noun} does not exist", path=str(self._root))
-        self._is_timeline = any(segment_sequence(file.name) is not None for file in self._root.iterdir())
+        self._is_timeline = any(segment_sequence(file.name) is not None for file in self._listing(self._root))
         self._branches = [os.path.basename(name.rstrip("/")) for name in branches]
         self._surviving = [Path(directory).absolute() for directory in surviving]
-        self._scratch_parent, self._on_download = scratch_parent, on_download
+        self._scratch_parent, self._on_download = scratch, on_download
         self._downloads: list[str] = []
 
     def close(self) -> None:
@@ -63,10 +67,10 @@ class Archive:
 
     # -- continuing a backup -------------------------------------------------------------------------------------------
     def continuing(self, log_directory: Path, *, server_uuid: str | None, until: int | None,
-                   tablet_id: str | None = None, source_id: str | None = None) -> Continuation:
+                   tablet_id: str | None = None) -> Continuation:
         """Return a backup's log with its continuation, which may stop once it has all operations before `until`.
 
-        A caller may know the `tablet_id` of an empty log, and the directory `source_id` that has gone on from it.
+        A caller may know the `tablet_id` of an empty log.
 
         Raises:
             NotFound: The archive has nothing of this log.
@@ -78,24 +82,24 @@ class Archive:
             start, known = _end_of(backup, log_directory), [*backup.segments, *backup.empty]
             tablet_id = known[0].header.tablet_id.decode("ascii", "replace") if known \
                 else tablet_id or self._tablet_id_of_empty(start, server_uuid)
-            start = start._replace(directory_id=source_id or start.directory_id)
-            history = self.history(tablet_id, server_uuid)
-            route = history.route(start, until, chosen := self.chosen_branch(history))
-            if chosen or route.is_of_source:
-                route = _checked_if_behind(route, backup, until)
+            history = self.history_from(start, tablet_id, server_uuid, until)
+            route = _checked_if_behind(history.route(start, until, self.chosen_branch(history)), backup, until)
             result = continuation_of(backup, _explained(route, tablet_id), until)
         result.other_timelines = [str(branch.timeline.location) for branch in history.current(until)
                                   if branch is not route.branch and not route.branch.contains(branch)]
-        result.truncations = {cut for branch in history.branches for cut in branch.truncations
-                              if branch is route.branch or branch.has_directory_of(route.branch)}
+        result.truncations = {cut for branch in history.branches for cut in branch.truncations}
         result.surviving = next(filter(None, (_log_in(root, tablet_id) for root in self._surviving)), None)
         return result
+
+    def history_from(self, start: LogEnd, tablet_id: str, server_uuid: str | None, until: int | None) -> History:
+        """Return the timelines of one branch, among which a backup is continued."""
+        return self.history(tablet_id, server_uuid)
 
     def chosen_branch(self, history: History) -> str | None:
         """Return the branch of a log that the caller has named, if any. Raises InvalidArgument."""
         named = [*self._branches, *([self._root.name] if self._is_timeline else [])]
-        ids = {_tablet_id_of(branch.name) for branch in history.branches}
-        chosen = sorted({name for name in named if _tablet_id_of(name) in ids})
+        ids = {tablet_id_of(branch.name) for branch in history.branches}
+        chosen = sorted({name for name in named if tablet_id_of(name) in ids})
         if len(chosen) > 1:
             raise InvalidArgument(f"{' and '.join(chosen)} are branches of one log", advice="one of them")
         if not chosen:
@@ -111,7 +115,7 @@ class Archive:
         if None in ids:     # A log without entries has no id yet.
             return
         for name in self._branches:
-            if _tablet_id_of(name) not in ids:
+            if tablet_id_of(name) not in ids:
                 raise InvalidArgument(f"{name!r} is not a branch of a log that is being rebuilt", path=str(self._root),
                                       advice="the name of a directory in the archive")
         for root in self._surviving:
@@ -120,19 +124,23 @@ class Archive:
                                       advice="another one, or none, as with `archive restore --repository-only`")
 
     def _tablet_id_of_empty(self, start: LogEnd, server_uuid: str | None) -> str:
-        """A log gets its id with its first entry, so only its directory tells which timeline is its own."""
+        """A log gets its id with its first entry, so only its branch tells which timeline is its own."""
         timelines = self.timelines(None, server_uuid)
         named = [one for one in timelines if self._is_timeline or one.name in self._branches]
         for timeline in named or [one for one in timelines if one.directory_id == start.directory_id != ""][::-1]:
-            return _tablet_id_of(timeline.name)
-        raise NotFound("the backup has no entries, and no log in the archive is known to be from its directory",
+            return tablet_id_of(timeline.name)
+        raise NotFound("the backup has no entries, and no log in the archive is known to be of its branch",
                        path=str(self._root), advice="--branch or the argument branch, if it is one of "
                                                     + ", ".join(timeline.name for timeline in timelines))
 
     # -- what it has ---------------------------------------------------------------------------------------------------
-    def tablet_ids(self, server_uuid: str | None = None) -> list[str]:
-        """Return the ids of its logs."""
-        return sorted({tablet_id for tablet_id, _ in self._places(self._root, server_uuid)})
+    def tablet_ids(self) -> list[str]:
+        """Return the ids of its logs, and the uuids of its servers."""
+        return sorted({tablet_id for tablet_id, _ in self._places(self._root, None)})
+
+    def server_tablet_ids(self, server_uuid: str | None) -> set[str]:
+        return {tablet_id for tablet_id, place in self._places(self._root, server_uuid)
+                if place.parent.name == server_uuid}
 
     def other_logs(self, tablet_ids: Container[str], server_uuid: str | None) -> list[str]:
         """Return the directories of the archive's logs that have none of these ids."""
@@ -171,16 +179,23 @@ class Archive:
     def _open(self, place: Location) -> StoredTimeline:
         return StoredTimeline(place, self._scratch, self._on_download)
 
-    @staticmethod
-    def _places(root: Location, server_uuid: str | None) -> list[tuple[str, Location]]:
+    def _places(self, root: Location, server_uuid: str | None) -> list[tuple[str, Location]]:
         """List the directories of timelines with their tablet ids. A server's are in a directory named by its uuid."""
-        parents = [root, root / WALS, *([root / server_uuid] if server_uuid else [])]
-        return sorted(((name[0], child) for parent in parents if is_dir(parent) for child in parent.iterdir()
+        parents = [root, *(child for child in self._listing(root) if child.name in (WALS, server_uuid))]
+        return sorted(((name[0], child) for parent in parents for child in self._listing(parent)
                        if (name := parse_timeline(child.name)) and child.name not in (WALS, ARCHIVED_KEYS, server_uuid)
                        and is_dir(child)), key=lambda found: str(found[1]))
 
+    def _listing(self, directory: Location) -> list[Location]:
+        if directory not in self._listings:
+            try:
+                self._listings[directory] = list(directory.iterdir())
+            except (FileNotFoundError, NotADirectoryError):
+                return []
+        return self._listings[directory]
+
     def _scratch(self) -> Path:
-        self._downloads.append(tempfile.mkdtemp(prefix=".kudutmp.archive.", dir=self._scratch_parent))
+        self._downloads.append(tempfile.mkdtemp(prefix=".kudutmp.archive.", dir=self._scratch_parent()))
         return Path(self._downloads[-1])
 
 
@@ -191,13 +206,9 @@ def _end_of(backup: Found, directory: Path) -> LogEnd:
             and not was_written(str(directory), recorded, is_tablet=directory.parent.name == WALS):
         return recorded
     is_unchanged = recorded is not None and (recorded.last, recorded.timestamp) == (last, timestamp)
-    source = recorded.directory_id if recorded and is_unchanged else "" if last.index else directory_id(str(directory))
+    source = recorded.directory_id if recorded and is_unchanged else branch_of(str(directory))
     return LogEnd(last, timestamp, backup.end.sequence, 0, backup.end.writer_id, source,
                   recorded.removed_writer_ids if recorded and is_unchanged else ())
-
-
-def _tablet_id_of(branch: str) -> str:
-    return branch.partition(".")[0]
 
 
 def _log_in(root: Path, tablet_id: str) -> Path | None:

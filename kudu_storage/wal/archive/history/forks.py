@@ -1,12 +1,11 @@
-"""Decides which branches of a log count at a time, and which of them a rebuild follows.
+"""Decides which timelines of a log count at a time, and which of them a rebuild follows. All are of one name's branch.
 
-- Only a recorded fact ends a branch: a truncation in its own directory, a later branch of that directory or its place
-  which has all its operations, or the user's choice. For earlier times it still counts.
-- Branches that have the same operations before a time are no fork for that time, and neither is a later copy.
-- Among the others, a backup decides only by belonging to exactly one. A copy's branch is never taken for that of the
-  directory which was backed up, even if that has written nothing since, unless it has taken that one's place.
-- A newer branch that does not continue the backup may be the same log after a gap or an unrecorded truncation, also if
-  another directory has written it at the same path. The end of the older one is then not the log's end.
+- Only a recorded fact ends a timeline: a truncation, a later timeline that has all its operations, or the user's
+  choice. For earlier times it still counts.
+- Timelines that have the same operations before a time are no fork for that time.
+- Among the others, a backup decides only by belonging to exactly one.
+- A newer timeline that does not continue the backup may be the same log after a gap or an unrecorded truncation. The
+  end of the older one is then not the log's end.
 - After a truncation, a new timeline gets all retained segments again. Until it has all operations that were kept, the
   log before the truncation is the latest that the archive has, though not its end.
 """
@@ -57,7 +56,7 @@ class History:
         standing = self._standing(until)
         across_gaps = {older if until is None or until > older.end_timestamp else newer
                        for older, newer in itertools.combinations(standing, 2)
-                       if _is_beyond(newer, older) and not newer.is_copy_of(older)}
+                       if _is_beyond(newer, older)}
         return [branch for branch in standing if branch not in across_gaps]
 
     def _standing(self, until: int | None) -> list[Branch]:
@@ -88,21 +87,18 @@ class History:
 
     def _took_over_at(self, chosen: Branch, choice: BranchChoice, abandoned: Branch) -> int:
         """Return until when an abandoned branch was the log. That is 0 for a drill, which began beside the log."""
-        position = self.branches.index(abandoned)
-        # A log that is restored onto a mount point has the directory of the one that it replaces.
-        candidates = self.branches[position:] if abandoned.has_directory_of(chosen) else self.branches
-        first = next((one for one in candidates if one.has_directory_of(chosen) and one.name not in choice.abandoned),
-                     chosen)
-        return first.timeline.owner.since if first.timeline.owner and self.branches.index(first) > position else 0
+        later = self.branches[self.branches.index(abandoned) + 1:self.branches.index(chosen) + 1]
+        first = next((one for one in later if one.name not in choice.abandoned), None)
+        return first.timeline.owner.since if first is not None and first.timeline.owner else 0
 
     def choose(self, name: str) -> list[Branch]:
         """Durably record that a branch is the log, and return those that are abandoned for it.
 
-        Raises NotFound, or InvalidArgument for a branch that its own directory has left.
+        Raises NotFound, or InvalidArgument for a branch that its log has left.
         """
         chosen = self.branch(name)
         for newer in self.branches[self.branches.index(chosen) + 1:]:
-            if newer.truncation_of(chosen) or (newer.has_directory_of(chosen) and newer.contains(chosen)):
+            if newer.truncation_of(chosen) or newer.contains(chosen):
                 raise InvalidArgument(f"the log of branch {chosen.name} has gone on in branch {newer.name}",
                                       path=self._path, advice="choose that one, or use `replay --branch`")
         others = [branch for branch in self.branches if branch is not chosen and not self._leads_to(branch, chosen)]
@@ -119,7 +115,7 @@ class History:
     def _leads_to(self, older: Branch, chosen: Branch) -> bool:
         """Return whether a branch is the past of the chosen one, which other facts end."""
         later = self.branches[self.branches.index(older) + 1:]
-        return chosen in later and not chosen.is_copy_of(older) and any(
+        return chosen in later and any(
             newer.truncation_of(older) or (newer is chosen and _is_beyond(newer, older)) for newer in later)
 
     # -- from a backup -------------------------------------------------------------------------------------------------
@@ -136,51 +132,24 @@ class History:
             return route_of(self.branch(branch), start, until)
         if until is not None and until <= start.timestamp:      # The archive can add only COMMITs.
             return _before_backup(min((route_of(one, start, until) for one in self.branches), key=lambda route: (
-                route.fit == Fit.DIVERGES, route.fit, not route.is_of_source)), until)
+                route.fit == Fit.DIVERGES, route.fit)), until)
         routes = [route_of(one, start, until) for one in self._standing(until)]
         fitting = [route for route in routes if route.fit == Fit.CONTINUES]
         if not fitting:
             return self._dead_end(routes, until)
-        # A copy's branch must not be taken for that of the directory which was backed up.
-        if not any(route.is_of_source for route in fitting):
-            first = routes.index(fitting[0])
-            fitting += [route for number, route in enumerate(routes) if route not in fitting
-                        and (route.is_of_source or (route.fit == Fit.AFTER_GAP and number < first))]
-        if any(route.is_of_source for route in fitting):
-            fitting = [route for route in fitting if route.is_of_source or not route.changes_nothing]
         if len(fitting) > 1:
             raise self._fork(f"{len(fitting)} histories in the archive continue this backup", fitting)
-        if self._is_unconfirmed_copy(fitting[0]):
-            raise self._fork("only another directory than the one that was backed up continues this backup", fitting)
         return self._checked_end(fitting[0], routes, until)
-
-    def _is_unconfirmed_copy(self, route: Route) -> bool:
-        """Whether it may be a copy's. The backup may also be of a snapshot, taken while its last writer went on."""
-        branch, start = route.branch, route.start
-        if route.changes_nothing or branch.timeline.is_surviving or not branch.timeline.directory_id:
-            return False
-        # A backup of release 0.5.0 names no directory. Any other than the first to continue it may be a copy.
-        source_id = start.directory_id or [*self.routes(start), route][0].branch.timeline.directory_id
-        if source_id in ("", branch.timeline.directory_id):
-            return False
-        if any(other.timeline.choice and other.has_directory_of(branch) for other in self.branches):
-            return False
-        if any(other.timeline.directory_id == source_id and newer.has_taken_place_of(other)
-               for other, newer in itertools.combinations(self.branches, 2) if newer.has_directory_of(branch)):
-            return False
-        return not any((outline := branch.outline(sequence)) and outline.writer_id == start.writer_id
-                       and outline.last_index > start.last.index for sequence in (start.sequence, start.sequence + 1))
 
     def _dead_end(self, routes: list[Route], until: int | None) -> Route:
         """Return the route that says best why no branch which counts continues the backup."""
         left = self._not_ended(math.inf if until is None else until)
-        best = min(reversed(routes), key=lambda route: (not route.is_of_source, route.fit, route.problem is None))
+        best = min(reversed(routes), key=lambda route: (route.fit, route.problem is None))
         if earlier := self._before_truncation(best, until):
             return earlier
         for other in self.branches:
             if best.fit != Fit.AFTER_GAP and other not in left \
-                    and (route := route_of(other, best.start, until)).fit in (Fit.CONTINUES, Fit.BEHIND) \
-                    and (route.fit == Fit.CONTINUES or (route.is_of_source and not best.is_of_source)):
+                    and route_of(other, best.start, until).fit == Fit.CONTINUES:
                 return replace(best, is_cut=False, problem=Problem(
                     Contradiction.kind, None, None, f"the backup belongs to the abandoned branch {other}, and the log "
                     f"has gone on in {best.branch}", f"another backup, or --branch {other.name} of `replay`"))
@@ -207,8 +176,7 @@ class History:
 
     def _require_not_replaced(self, route: Route, newer: Branch, until: int | None) -> None:
         own = route.branch
-        if route.problem is None and (until is None or until > own.end_timestamp) \
-                and (not newer.is_copy_of(own) or newer.has_place_of(own) or newer.timeline.is_surviving):
+        if route.problem is None and (until is None or until > own.end_timestamp):
             raise self.fork_error("a newer history in the archive may have replaced the one of this backup",
                                   [own, newer])
 
@@ -257,14 +225,10 @@ def _is_beyond(newer: Branch, older: Branch) -> bool:
 def _redundant(older: Branch, newer: Branch, time: float) -> Branch | None:
     """Return the one of two branches that does not count at a time, if either."""
     timeline = newer.timeline
-    if ((newer.has_directory_of(older) or timeline.is_surviving) and newer.contains(older)) \
-            or newer.has_taken_place_of(older):
+    if timeline.owner is not None and newer.has_owner_of(older) and newer.contains(older):
         return older
-    if newer.is_copy_of(older):
-        is_later_copy = time <= newer.in_use_since
-    else:
-        is_later_copy = timeline.choice is not None and older.name in timeline.choice.abandoned \
-            and timeline.owner is not None and time <= timeline.owner.since
+    is_later_copy = timeline.choice is not None and older.name in timeline.choice.abandoned \
+        and timeline.owner is not None and time <= timeline.owner.since
     if newer.differs_from(older) >= time and (is_later_copy or timeline.is_surviving
                                               or older.differs_from(newer) >= time):
         return newer

@@ -59,16 +59,6 @@ class Route:
         ends = [timeline.end_of(sequences[-1]) for timeline, sequences in self.pieces[-1:]]
         return max([self.start.timestamp, *ends])
 
-    @property
-    def changes_nothing(self) -> bool:
-        """Whether the branch is known to end with the backup's last operation."""
-        return self.problem is None and self.truncation is None and self.branch.last_index == self.start.last.index
-
-    @property
-    def is_of_source(self) -> bool:
-        """Whether the directory that was backed up is known to have written the branch."""
-        return self.branch.timeline.directory_id == self.start.directory_id != ""
-
 
 def problem_at(name: str, error: CorruptionError) -> Problem:
     """Return the problem of a segment that does not continue a log."""
@@ -146,10 +136,8 @@ def _ends_earlier(branch: Branch, start: LogEnd) -> bool:
 def _rewritten(branch: Branch, start: LogEnd, until: int | None) -> Route | None:
     """Return the route through a log that a starting Kudu server has rewritten under new numbers."""
     route, overlap = Route(branch, start, Fit.CONTINUES), branch.find(start.last.index)
-    # The backup's timestamp may be that of an earlier COMMIT_WAIT write. In a copy, it more likely is another write's.
-    is_copy = "" != start.directory_id != branch.timeline.directory_id != ""
-    if overlap is None or overlap.id != start.last or overlap.timestamp > start.timestamp \
-            or (is_copy and overlap.timestamp < start.timestamp):
+    # The backup's timestamp may be that of an earlier COMMIT_WAIT write.
+    if overlap is None or overlap.id != start.last or overlap.timestamp > start.timestamp:
         if branch.rewrites is None:
             return None
         route, overlap = replace(route_of(branch.rewrites[0], start, until), branch=branch), branch.rewrites[1]

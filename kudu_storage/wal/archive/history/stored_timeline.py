@@ -4,24 +4,25 @@ import os
 import shutil
 from bisect import bisect_right
 from collections.abc import Callable, Iterable, Iterator
+from functools import cached_property
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Final
 
-from kudu_storage._native.wal import EntryTally
 from kudu_storage.common.hybrid_time import from_micros
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import CorruptionError, MissingKey, NotFound, Unsupported
+from kudu_storage.fs.files.checked_json import decode_checked
 from kudu_storage.fs.files.layout import ARCHIVED_KEYS, segment_name, segment_sequence
 from kudu_storage.fs.files.presence import exists, is_file
 from kudu_storage.fs.object_stores.paths import Location
 from kudu_storage.wal.archive.history.choice import CHOSEN, parse_choice
 from kudu_storage.wal.archive.latest import LATEST, parse_latest
-from kudu_storage.wal.archive.layout import parse_timeline
+from kudu_storage.wal.archive.layout import CONSUMERS, parse_timeline
+from kudu_storage.wal.archive.outline import Outline
 from kudu_storage.wal.archive.owner import OWNER, Owner, parse_owner
 from kudu_storage.wal.archive_record import read_record
 from kudu_storage.wal.manifest import Position, read_log_manifest
 from kudu_storage.wal.reader import Segment, open_segment
-from kudu_storage.wal.segment_writers import SegmentWriter, writer_of
 from kudu_storage.wal.survey import is_all_zeros
 
 OnDownload = Callable[[int, int], None]
@@ -29,36 +30,6 @@ OnDownload = Callable[[int, int], None]
 SPOILT: Final = (CorruptionError, Unsupported)
 UNREADABLE: Final = (*SPOILT, NotFound, FileNotFoundError)      # A listed segment may have expired since.
 _END_BYTES: Final = 1 << 16     # of each end of a remote segment, which nearly always hold its header and its footer
-
-
-class Outline(NamedTuple):
-    """What a segment's header and footer say. The indexes are 0 without operations.
-
-    `end_timestamp` is when it was closed, or else the time of its last operation.
-    """
-
-    writer: SegmentWriter | None
-    first_index: int
-    last_index: int
-    end_timestamp: int
-    size_bytes: int
-    is_closed: bool
-
-    @property
-    def writer_id(self) -> int:
-        return 0 if self.writer is None else self.writer.id
-
-    @classmethod
-    def of(cls, segment: Segment) -> Outline:
-        if (footer := segment.footer) is not None:
-            return cls(writer_of(segment.header), max(footer.min_replicate_index, 0),
-                       max(footer.max_replicate_index, 0), from_micros(footer.close_timestamp_micros),
-                       segment.file_size, True)
-        tally = EntryTally()
-        for chunk in segment.scan():
-            tally.add(chunk)
-        return cls(writer_of(segment.header), tally.min_replicate_index or 0, tally.max_replicate_index or 0,
-                   tally.max_timestamp or 0, segment.file_size, False)
 
 
 class StoredTimeline:
@@ -94,7 +65,7 @@ class StoredTimeline:
         manifest = read_log_manifest(directory)
         own = cls(directory, lambda: directory, lambda *_: None)
         own.name, own.number = f"{tablet_id}.surviving", max((timeline.number for timeline in archived), default=0) + 1
-        own.owner, own.acknowledged = Owner.of(str(directory), 0), manifest.acknowledged if manifest else Position()
+        own.owner, own.acknowledged = Owner.of(str(directory), "", 0), manifest.acknowledged if manifest else Position()
         own.promised, last = own.acknowledged.sequence, own.last
         while own.has(last) and is_all_zeros(own.path_of(last)):        # It was preallocated, and never used.
             last -= 1
@@ -102,8 +73,8 @@ class StoredTimeline:
                       and own.outline(timeline.last) in (None, timeline.outline(timeline.last))), default=0)
         record = read_record(directory)
         for timeline in archived:       # If one copy of the last archived segment cannot be read, the other stands in.
-            if record and record.timeline == timeline.name and timeline.directory_id == own.directory_id \
-                    and timeline.owner is not None and timeline.owner.truncations == own.owner.truncations:
+            if record and record.timeline == timeline.name and timeline.owner is not None \
+                    and timeline.owner.truncations == own.owner.truncations:
                 timeline.original = directory
             if record and (record.timeline, record.sequence) == (timeline.name, timeline.last) \
                     and own.has(timeline.last):
@@ -113,6 +84,11 @@ class StoredTimeline:
                     timeline._outlines[timeline.last] = timeline.outline(timeline.last) or outline
         own.runs = [kept for run in own.runs if (kept := range(max(run.start, shared + 1), min(run.stop, last + 1)))]
         return own
+
+    @cached_property
+    def positions(self) -> dict[str, int] | None:
+        """Those of the log's consumers, or None if none were archived or their file is corrupt."""
+        return decode_checked(self._read(CONSUMERS), dict)
 
     def _read(self, name: str) -> bytes:
         return (self.location / name).read_bytes() if is_file(self.location / name) else b""

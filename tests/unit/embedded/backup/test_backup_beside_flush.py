@@ -1,7 +1,7 @@
 """A backup's superblock and log are of one moment, although the tablet flushes between the reading of the two."""
 from support.files.backups import people, rows, rows_in, upsert
 
-from kudu_storage.embedded.backup import pinned_tablet
+from kudu_storage.recovery.backup import pinned_tablet
 
 
 def test_a_tablet_is_pinned_again_if_it_flushes_before_its_log_is_pinned(tmp_path, monkeypatch):

@@ -12,9 +12,9 @@ from support.files.encryption import KEY, contents, forget_keys, key_file
 from kudu_storage import backup_directory
 from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.cli import progress
-from kudu_storage.embedded.backup.file_system import back_up_tablets
 from kudu_storage.errors import DirectoryLocked, DiskError, InvalidArgument, NotFound, Unsupported, WrongType
 from kudu_storage.fs.roots import server_roots
+from kudu_storage.recovery.backup.file_system import back_up_tablets
 from kudu_storage.wal.backup.throttle import Throttle
 
 

@@ -21,8 +21,6 @@ from support.wal.stored_faults import drop_manifests
 
 from kudu_storage import Tablet, backup_directory
 from kudu_storage._native.testing import RecordingDisk
-from kudu_storage.embedded.backup import pinned_tablet, verification
-from kudu_storage.embedded.backup.file_system import back_up_tablets
 from kudu_storage.errors import (
     CorruptionError,
     DirectoryLocked,
@@ -40,6 +38,8 @@ from kudu_storage.fs.files import kinds
 from kudu_storage.fs.files.key_providers import ClusterKey
 from kudu_storage.fs.roots import server_roots
 from kudu_storage.fs.superblock import read_superblock
+from kudu_storage.recovery.backup import pinned_tablet, verification
+from kudu_storage.recovery.backup.file_system import back_up_tablets
 from kudu_storage.tablet.replica.key_rotation import rotate_key
 from kudu_storage.wal.manifest import MANIFEST_NAME
 from kudu_storage.wal.reader import open_segment

@@ -283,7 +283,7 @@ def test_log_gc_keeps_what_another_process_has_not_archived_since_a_truncation(o
     assert "archive" in second.gc().blocked_by and second.first_index <= 2
     first.disk.release()
     second.flush_archive(WAIT_S)
-    assert second.gc().segments and len(os.listdir(tmp_path / "archive")) == 2
+    assert second.gc().segments and len(list((tmp_path / "archive").glob("[0-9a-f]*"))) == 2
 
 
 def test_the_last_process_to_close_archives_the_log_although_another_has_truncated_it(opened, tmp_path, caplog):
@@ -296,7 +296,7 @@ def test_the_last_process_to_close_archives_the_log_although_another_has_truncat
     first.append(b"x").wait()
     first.close(), second.close()
     assert "not archived" not in caplog.text
-    newest = max((tmp_path / "archive").iterdir())
+    newest = max((tmp_path / "archive").glob("[0-9a-f]*"))
     assert max(newest.glob("wal-*")).name == max((tmp_path / "log").glob("wal-*")).name
 
 

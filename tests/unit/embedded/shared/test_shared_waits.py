@@ -16,9 +16,9 @@ from support.waiting import WAIT_S, wait_until
 
 from kudu_storage import Log, Tablet
 from kudu_storage.cli.fs import fs
-from kudu_storage.embedded.backends.local import LocalTabletBackend
 from kudu_storage.embedded.shared.messages import NUMBERS
 from kudu_storage.errors import InvalidArgument, OutcomeUnknown, WaitTimeout
+from kudu_storage.tablet.backends.local import LocalTabletBackend
 
 pytestmark = pytest.mark.simulated
 

@@ -13,9 +13,6 @@ from types import SimpleNamespace
 from support.files.encryption import forget_keys
 
 from kudu_storage import Log, archive, backup_directory, rebuild
-from kudu_storage.archive import access
-from kudu_storage.archive.catalog import open_catalog
-from kudu_storage.archive.stored import claims, packs
 from kudu_storage.errors import (
     Collected,
     CorruptionError,
@@ -24,7 +21,10 @@ from kudu_storage.errors import (
     ViewOutdated,
     WaitTimeout,
 )
-from kudu_storage.replay.point_in_time import MAYBE_TRUNCATED
+from kudu_storage.recovery.rebuilds.point_in_time import MAYBE_TRUNCATED
+from kudu_storage.recovery.repository import access
+from kudu_storage.recovery.repository.catalog import open_catalog
+from kudu_storage.recovery.repository.stored import claims, packs
 from sim.cluster.scripted.embedding.log_service import LogService
 from sim.cluster.scripted.embedding.model import NAME, Model
 from sim.cluster.scripted.embedding.service import stall_at_files

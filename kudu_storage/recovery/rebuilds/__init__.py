@@ -1,0 +1,1 @@
+"""Writes a new log or tablet from segments and a backup. See docs/internals/replay.md."""
