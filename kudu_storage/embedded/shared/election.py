@@ -101,7 +101,8 @@ class OwnerElection[S: OwnerService]:
             return None
         connection = UnixConnection(sock)
         try:
-            greeting = PROTOCOL_VERSION, self.service_type.kind, self.arguments, self._owner is not None
+            # Any release can read the version, although it may not know the classes of the rest.
+            greeting = PROTOCOL_VERSION, encode((self.service_type.kind, self.arguments, self._owner is not None))
             connection.send(message(REQUEST, 0, encode(("greet", greeting))))
             while (messages := connection.receive_yielding(_POLL_MAX_S)) is not None:
                 for kind, request_id, body in messages:

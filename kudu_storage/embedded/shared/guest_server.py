@@ -69,7 +69,7 @@ class GuestServer:
     def _start(self, request: GuestRequest, body: bytes, waiting: list[tuple[int, AfterLog]]) -> None:
         result: Any
         try:
-            name, arguments = decode(body)
+            name, arguments = self._decode(body)
             if self.service is None:
                 result = self._owner.status() if name == "status" else self._greet(*arguments)
             elif name == "withdraw":
@@ -93,11 +93,18 @@ class GuestServer:
             request.is_withdrawn = True
         return True
 
+    def _decode(self, body: bytes) -> Any:
+        try:
+            return decode(body)
+        except Unsupported:
+            if self.service is None:        # The greeting of release 0.7.0 has its classes beside its version.
+                raise _other_release() from None
+            raise
+
     def _greet(self, version: int, *greeting: Any) -> Arguments:
         if version != PROTOCOL_VERSION:
-            raise Unsupported("another process shares the directory with an incompatible release of kudu-storage",
-                              advice="stop the processes of the other release first")
-        kind, arguments, self.is_own = greeting
+            raise _other_release()
+        kind, arguments, self.is_own = decode(*greeting)
         self.service, pinned = self._owner.attach(kind, arguments)
         self.service.welcome(self.connection)
         return pinned
@@ -129,3 +136,8 @@ def _encoded(error: Exception) -> bytes:
         with contextlib.suppress(Exception):
             return encode(error)
     return encode(InternalError(f"the owner of the shared directory failed with {error!r}"))
+
+
+def _other_release() -> Unsupported:
+    return Unsupported("another process shares the directory with an incompatible release of kudu-storage",
+                       advice="stop the processes of the other release first")
