@@ -22,6 +22,7 @@ from kudu_storage.common.process.process_end import is_clean_exit
 from kudu_storage.common.sizes import parse_bytes, whole_number
 from kudu_storage.common.times import Duration
 from kudu_storage.embedded.log import Log, ReadOnlyLog
+from kudu_storage.embedded.transaction import Transaction
 from kudu_storage.embedded.write_path import record_enums, write_row
 from kudu_storage.errors import InvalidArgument, KuduStorageError, TabletClosed, TransactionAborted, WrongType
 from kudu_storage.fs.files.key_providers import provider_of
@@ -36,11 +37,14 @@ from kudu_storage.schema.comparison import wanted_schema
 from kudu_storage.schema.declarations import position_of_field
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.schema import Schema
+from kudu_storage.table.key_ranges import RangeArguments
 from kudu_storage.table.linearizable import require_latest
 from kudu_storage.table.methods import BlockingTable
 from kudu_storage.table.operations import Record, WriteOperation
 from kudu_storage.table.outcomes import WriteReport
+from kudu_storage.table.predicates import Column, Predicates
 from kudu_storage.table.result import Row
+from kudu_storage.table.row_changes import RowChange
 from kudu_storage.table.row_writes import Outcomes, RowRequest, with_its_key
 from kudu_storage.table.sql.scannable import Scannable
 from kudu_storage.tablet.backends.base import TabletBackend, WritableTabletBackend
@@ -60,29 +64,25 @@ from kudu_storage.tablet.backends.which_tablet import choose, find
 from kudu_storage.tablet.maintenance.operations import Done, Maintenance
 from kudu_storage.tablet.replica.copy.held_files import HeldFiles
 from kudu_storage.tablet.replica.lifecycle.maintained import MaintainedTablet
+from kudu_storage.tablet.scans.scanner import Scanner
 from kudu_storage.tablet.stores.history import checked_history_seconds
 from kudu_storage.tablet.writes.open_transactions import require_no_transaction
+from kudu_storage.tablet.writes.requests import write_request
+from kudu_storage.tablet.writes.session import Session
 from kudu_storage.wal.options import ARCHIVE_TIMEOUT, check_archive, check_service, check_shared, check_types
 from kudu_storage.wal.retention import RetentionPolicy
 lazy from kudu_storage.common.backup_results import BackupResult, Progress
 lazy from kudu_storage.embedded.scan_source import TabletCatalog, TabletSource
 lazy from kudu_storage.embedded.shared.backend import SharedTabletBackend, open_shared
-lazy from kudu_storage.embedded.transaction import Transaction
 lazy from kudu_storage.recovery.backup.file_system import back_up_tablets
 lazy from kudu_storage.recovery.repository.opening import open_archived
 lazy from kudu_storage.table.changes.iterator import ChangeStream
 lazy from kudu_storage.table.evolution import Alterations, alterations_to_open, for_a_new_table
-lazy from kudu_storage.table.key_ranges import RangeArguments
 lazy from kudu_storage.table.missing_columns import Columns, missing_columns
-lazy from kudu_storage.table.predicates import Column, Predicates
-lazy from kudu_storage.table.row_changes import RowChange
 lazy from kudu_storage.table.sql.connection import Database
 lazy from kudu_storage.table.sql.lost_effects import run_alone
 lazy from kudu_storage.table.sql.source import Source
 lazy from kudu_storage.tablet.backends.view import ReadOnlyTabletBackend
-lazy from kudu_storage.tablet.scans.scanner import Scanner
-lazy from kudu_storage.tablet.writes.requests import write_request
-lazy from kudu_storage.tablet.writes.session import Session
 lazy from kudu_storage.wal.archive_options import ArchiveOptions
 
 _log = get_logger(__name__)

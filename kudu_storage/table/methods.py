@@ -18,6 +18,7 @@ from kudu_storage.table.atomic_batch import AtomicBatch
 from kudu_storage.table.operations import Record, WriteOperation
 from kudu_storage.table.outcomes import WriteReport
 from kudu_storage.table.result import Row, ScanResult, include_columns_of, object_of, polars_frame, row_type
+from kudu_storage.table.row_lists import RowList
 from kudu_storage.table.row_writes import (
     AnyOperation,
     ConfigurableScanner,
@@ -30,7 +31,6 @@ lazy from kudu_storage.table.key_ranges import RangeArguments
 lazy from kudu_storage.table.missing_columns import Columns
 lazy from kudu_storage.table.predicates import Predicates
 lazy from kudu_storage.table.row_changes import RowChange
-lazy from kudu_storage.table.row_lists import RowList
 
 At = int | datetime.datetime | None
 OnError = Literal["raise", "collect"]

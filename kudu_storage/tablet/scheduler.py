@@ -68,7 +68,7 @@ from kudu_storage.tablet.maintenance.scan_bursts import ScanBursts
 from kudu_storage.tablet.scheduling.memory_budget import MemoryBudget, default_budget_bytes
 from kudu_storage.tablet.scheduling.ports import Maintained, SchedulerClock, SystemClock
 from kudu_storage.tablet.scheduling.records import FLUSHES, EndedAction, Failure, RegisteredTablet, RunningAction, Total
-lazy from kudu_storage.tablet.scheduling.stats import ended_json, failures_json, memory_json, running_json, totals_json
+from kudu_storage.tablet.scheduling.stats import ended_json, failures_json, memory_json, running_json, totals_json
 
 __all__ = [
     "Maintained",

@@ -24,11 +24,11 @@ from kudu_storage.tablet.writes.leader import AnyLeader
 from kudu_storage.tablet.writes.open_sessions import ClosingSessions
 from kudu_storage.tablet.writes.open_transactions import abort_transactions, require_no_transaction
 from kudu_storage.tablet.writes.sole_leader import SoleLeader
+from kudu_storage.tablet.writes.staged_write import StagedWrite
 from kudu_storage.wal.log import BaseLog
 lazy from kudu_storage.tablet.expiry.passes import Expiry
 lazy from kudu_storage.tablet.scrub.tablets import tablet_listing
 lazy from kudu_storage.tablet.writes.arrow_writes import write_arrow
-lazy from kudu_storage.tablet.writes.staged_write import StagedWrite
 lazy from kudu_storage.wal.scrub.store_scrub import start_scrub
 
 

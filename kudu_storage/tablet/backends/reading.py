@@ -23,14 +23,14 @@ from kudu_storage.table.methods import At
 from kudu_storage.table.operations import Record, WriteOperation
 from kudu_storage.table.result import Row, row_type
 from kudu_storage.tablet.backends.base import TabletBackend
+from kudu_storage.tablet.scans.local_opener import LocalOpener
+from kudu_storage.tablet.scans.range_reads import read_range
+from kudu_storage.tablet.scans.scanner import Scanner, ScanOpener, scan_view
 from kudu_storage.tablet.stores.ports import ReadClock
 from kudu_storage.tablet.stores.rows import TabletRows
 from kudu_storage.tablet.stores.view import View
 lazy from kudu_storage.table.key_ranges import RangeArguments
 lazy from kudu_storage.tablet.backends.change_stream import TabletChangeStream
-lazy from kudu_storage.tablet.scans.local_opener import LocalOpener
-lazy from kudu_storage.tablet.scans.range_reads import read_range
-lazy from kudu_storage.tablet.scans.scanner import Scanner, ScanOpener, scan_view
 
 _BATCH_ROWS = 4096
 

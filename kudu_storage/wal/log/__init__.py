@@ -35,6 +35,7 @@ from kudu_storage.schema.schema import Schema
 from kudu_storage.wal.anchors import Anchor, AnchorRegistry
 from kudu_storage.wal.asyncio_support import line_appender
 from kudu_storage.wal.blocking_waits import with_room
+from kudu_storage.wal.consumer import Consumer
 from kudu_storage.wal.consumer_positions import ConsumerLag
 from kudu_storage.wal.log.backend import LogBackend
 from kudu_storage.wal.log_batches import Maker, Part, entry_bytes
@@ -46,7 +47,6 @@ lazy from kudu_storage.common.backup_results import BackupResult, Progress
 lazy from kudu_storage.wal.archive_options import ArchiveOptions
 lazy from kudu_storage.wal.archive_port import TurnPort
 lazy from kudu_storage.wal.backup.plain_log import back_up_log
-lazy from kudu_storage.wal.consumer import Consumer
 
 
 class BaseLog(LogAppender):

@@ -2,6 +2,8 @@
 import errno
 import os
 import shutil
+import subprocess
+import sys
 
 import pytest
 from support.sharing import people_schema
@@ -108,3 +110,27 @@ def test_a_tablet_opens_although_its_overdue_flush_finds_no_space(tmp_path, capl
     disk.fail("write", 1, errno.ENOSPC, onwards=True)
     with Tablet.open(tmp_path, disk=disk) as tablet:
         assert tablet.count() == OPENINGS_MAX and "overdue maintenance failed" in caplog.text
+
+
+USUAL_CALLS = """
+import sys
+from kudu_storage import Log, Tablet, schema_of
+
+with Tablet.open("t", create=schema_of({"id": "int64 key", "n": "int64"})) as table, Log.open("l", create=True) as log:
+    imported = set(sys.modules)
+    table.insert((1, 1)), table.upsert_many([(2, 2)]), table.update({"id": 1, "n": 3}), table.increment(1, {"n": 1})
+    table.get(1), table.get_many([1]), table.get_range(), table.count(), list(table.scan(table["n"] > 0))
+    table.update_where(table["id"] > 0, {"n": 1}), table.delete_where(table["id"] > 1), table.flush(), table.stats()
+    with table.transaction() as transaction:
+        transaction.upsert((3, 3))
+    with table.new_session() as session:
+        session.apply(table.new_insert({"id": 4, "n": 4}))
+    log.append(b"x").wait(), list(log.payloads()), log.consumer("a").close(), log.stats(), log.gc()
+print(*sorted(set(sys.modules) - imported), end="")
+"""
+
+
+@pytest.mark.real_time
+def test_the_usual_calls_import_nothing(tmp_path):
+    done = subprocess.run([sys.executable, "-c", USUAL_CALLS], cwd=tmp_path, capture_output=True, text=True, timeout=60)
+    assert (done.returncode, done.stdout, done.stderr) == (0, "", "")
