@@ -22,7 +22,7 @@ class ArchiveOptions:
         timeout_s: How long the active segment may hold an entry, or None for no bound.
         service: The name in the repository, unless the directory has been given another. A server's logs have none.
         is_named: Whether the program has given that name.
-        answers: Whether a missing directory is restored, and the directory hands the name over when it is asked.
+        hands_over: Whether a missing directory is restored, and the directory hands the name over when it is asked.
     """
 
     name: str
@@ -31,7 +31,7 @@ class ArchiveOptions:
     timeout_s: float | None
     service: str = ""
     is_named: bool = False
-    answers: bool = False
+    hands_over: bool = False
 
     def __setstate__(self, state: list[object]) -> None:
         """The pickles that earlier releases have stored lack the last fields, which get their defaults."""
@@ -50,12 +50,13 @@ class ArchiveOptions:
         path = arguments.directory(text, "archive must be a path or a URL")
         return cls(path, path, None, timeout_s)
 
-    def of_service(self, path: str | os.PathLike[str], name: object, *, answers: bool) -> ArchiveOptions:
+    def of_service(self, path: str | os.PathLike[str], name: object, *, hands_over: bool) -> ArchiveOptions:
         """Return the options of the directory at a path. Raises InvalidArgument or WrongType."""
         if name is not None and not arguments.text(name, "archive_name"):
             raise InvalidArgument("archive_name is empty")
         own = os.path.basename(os.path.abspath(path)) or os.sep
-        return replace(self, service=own if name is None else str(name), is_named=name is not None, answers=answers)
+        return replace(self, service=own if name is None else str(name), is_named=name is not None,
+                       hands_over=hands_over)
 
     def __str__(self) -> str:
         named = f", archive_name={self.service!r}" if self.is_named else ""

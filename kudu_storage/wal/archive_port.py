@@ -51,7 +51,7 @@ class TurnMember(Protocol):
     """An open log of the directory."""
 
     @property
-    def answers(self) -> bool:
+    def responds(self) -> bool:
         """Whether it is admitted, and this process is the one that archives it."""
 
     def bar(self) -> None:
@@ -68,6 +68,9 @@ class TurnPort(Protocol):
     is_gated: bool
     has_begun_backup: bool
     taken_count: int
+
+    @property
+    def next_response_by(self) -> float: ...
 
     def join(self, member: TurnMember, options: ArchiveOptions) -> None: ...
 

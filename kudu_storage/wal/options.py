@@ -103,7 +103,7 @@ def check_service(path: str | os.PathLike[str], archive: object, timeout: object
     """Like check_archive(), with the options by which a program's directory has a name in its repository."""
     check_types(restore_if_missing=(restore_if_missing, bool))
     if (options := check_archive(archive, timeout, read_only=read_only)) is not None:
-        return options.of_service(path, name, answers=bool(restore_if_missing))
+        return options.of_service(path, name, hands_over=bool(restore_if_missing))
     if restore_if_missing or name is not None:
         raise InvalidArgument(f"{'restore_if_missing' if restore_if_missing else 'archive_name'} has no effect without "
                               "archive", advice="archive=DIRECTORY or a URL")

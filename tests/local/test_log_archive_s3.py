@@ -17,6 +17,7 @@ from support.servers.s3 import create_versioned_bucket, limited_address, minio, 
 
 from kudu_storage import Log, rebuild
 from kudu_storage.errors import DiskError, MissingSegment
+from kudu_storage.fs.files.layout import BACKUPS
 from kudu_storage.fs.object_stores.paths import root_of
 from kudu_storage.wal.archive.layout import UNFINISHED, temporary_name
 from kudu_storage.wal.archive.stores import ObjectStore
@@ -78,13 +79,17 @@ def test_a_backup_is_rebuilt_with_segments_that_are_downloaded(tmp_path, address
     assert "hidden" not in str(raised.value) and os.listdir(restored) == ["new"]
 
 
+def timelines_at(address):
+    return [path for path in root_of(address).iterdir() if path.name != BACKUPS]
+
+
 def test_keys_for_one_prefix_of_a_versioned_bucket_suffice(tmp_path, port, monkeypatch):
     create_versioned_bucket(port, "versioned")
     address, life = limited_address(monkeypatch, port, "versioned/team/wal"), Life.begin(tmp_path, 1)
     with life.open(archive=address) as tablet:
         life.back_up(tablet)
         life.run(tablet, 5)
-    [timeline] = root_of(address).iterdir()
+    [timeline] = timelines_at(address)
     deleted = timeline.parent / f"{timeline.name}.2"
     (deleted / "wal-000000001").write_bytes(b"")
     deleted.rmtree()
@@ -111,7 +116,7 @@ def test_an_outage_at_any_request_holds_the_log_and_shows_no_secret(tmp_path, re
             log.flush_archive()
         relay.allow()
         last = log.segments()[-1].sequence
-    assert requests > 3 and [path.name for path in root_of(address).iterdir()] == [ID]
+    assert requests > 3 and [path.name for path in timelines_at(address)] == [ID]
     assert sorted(segments_in(root_of(address) / ID)) == [f"wal-{number:09}" for number in range(1, last + 1)]
 
 
@@ -282,4 +287,4 @@ def test_a_child_that_is_forked_during_a_request_archives_and_ends(tmp_path, rel
             may_go.set()
             if program.poll() is None:
                 os.killpg(program.pid, signal.SIGKILL)
-    assert [len(segments_in(timeline)) for timeline in root_of(address).iterdir()] == [1, 1]
+    assert [len(segments_in(timeline)) for timeline in timelines_at(address)] == [1, 1]

@@ -30,10 +30,12 @@ NOT_PRINTED_BY = {
     "kudu_storage.client.admin.single_server:SingleServer.set_flag": ("test mini_cluster", "tserver decommission"),
     "kudu_storage.cli.roots:find_roots": ("local_replica copy_from_local",),
     "kudu_storage.cli.row_files:row_file": ("wal export",),
-    # A restore always gives its tablets new identities.
-    **dict.fromkeys((f"kudu_storage.replay.{name}" for name in (
+    # A restore never asks the user for an identity.
+    **dict.fromkeys((f"kudu_storage.recovery.rebuilds.{name}" for name in (
         "rebuild:_Source.consensus_for", "rebuild:_copy", "rebuild:_server_of", "rebuilding:Rebuilding.check",
         "rebuilding:_require_no_problem")), ("archive check", "archive restore")),
+    # A backup continues the latest state.
+    "kudu_storage.recovery.repository.services:Service.pick": ("archive backup",),
     # A check restores the latest state.
     "kudu_storage.recovery.rebuilds.rebuilding:Rebuilding._require_time": ("archive check",),
 }

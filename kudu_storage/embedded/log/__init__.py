@@ -187,8 +187,8 @@ class SharedLog(Log):
     def __init__(self, path: str, opening: Opening, timeout_s: float | None = None) -> None:
         archive = opening.options.archive
         if archive is not None and not archive.service:     # Release 0.7.0 has pickled it.
-            archive = archive.of_service(path, None, answers=False)
-        if archive is not None and archive.answers:
+            archive = archive.of_service(path, None, hands_over=False)
+        if archive is not None and archive.hands_over:
             close_on_sigterm()
         options = replace(opening.options, archive=archive, turn_of=self._turn_of)
         super().__init__(SharedBackend(path, replace(opening, options=options), timeout_s))

@@ -67,8 +67,8 @@ def backup(source: AnyPath, location: AnyPath, *, name: str | None = None, key: 
         require_source(roots, access.provider_for(key))
         elsewhere = list(other_archives(repository, roots))
         options, is_archiving = ArchiveOptions.of(repository.address, None), None in elsewhere
-        own = Turn(roots, options.of_service(roots.wal_root, None, answers=False))
-        turn = own if name is None else Turn(roots, options.of_service(roots.wal_root, name, answers=False))
+        own = Turn(roots, options.of_service(roots.wal_root, None, hands_over=False))
+        turn = own if name is None else Turn(roots, options.of_service(roots.wal_root, name, hands_over=False))
         if turn is not own:
             _begin_name(turn, own, is_archiving=is_archiving)
         if take_over:

@@ -59,7 +59,7 @@ def _end_turn(service: Service, source: Source) -> None:
     before = service.holder or Holder()
     if (taken := service.turns.again().take(before._replace(
             branch=source.directory_id, host=source.host or os.uname().nodename, path=source.path or before.path,
-            answers=False))) is None:
+            hands_over=False))) is None:
         raise WaitTimeout(f"another directory has just taken the turn of {service.name!r}", advice="try again")
     taken.delete_earlier()
 

@@ -43,7 +43,7 @@ def delete(location: AnyPath, name: str, *, dry_run: bool = False, key: Key = No
         own = [record for record in service.records if service.home_of(record) == service.home]
         is_last = all(record.is_automatic for record in service.records if record not in own) and not (
             service.home != service.seat
-            and (len(service.homes) > 2 or bool(service.holder and service.holder.answers)))
+            and (len(service.homes) > 2 or bool(service.holder and service.holder.hands_over)))
         branches = _own_branches(catalog, service) if is_last else []
         _require_stopped(service, branches)
         if not dry_run:

@@ -119,7 +119,7 @@ def infer_chain(service: Service, sources: list[FormerSource], recorded: Iterabl
     for last in line[-1:]:
         host, path = (last.records[-1].host, last.records[-1].path) if last.records else (last.host, last.path)
         service.holder = Holder(service.name, last.directory_id, host, path, bool(path) and not (
-            final and len({source.path for source in line}) > 1), answers=bool(final))
+            final and len({source.path for source in line}) > 1), hands_over=bool(final))
 
 
 def _chain(last: Source, by_id: Mapping[str, Source], parents: Mapping[str, tuple[str, int]],
@@ -158,4 +158,4 @@ def convert(service: Service, others: Iterable[Service] = ()) -> None:
         generation.write(repository, service.seat, access.now())
     for peer in peers:
         service.add_name(peer.name)
-    service.turns.take(holder._replace(answers=False), is_anonymous=True)
+    service.turns.take(holder._replace(hands_over=False), is_anonymous=True)

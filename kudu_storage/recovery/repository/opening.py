@@ -63,15 +63,15 @@ def open_archived[Store: Closable](open_store: Callable[[], Store], roots: Serve
                                    key: bytes | None, timeout_s: float | None, *, creates: bool) -> Store:
     """Call `open_store` if the directory may write under its name. Raises DirectoryOutdated, or as restore()."""
     root, is_whole = roots.wal_root, {*roots.data_roots, roots.metadata_root} == {roots.wal_root}
-    if options.answers and not is_whole:
+    if options.hands_over and not is_whole:
         raise InvalidArgument("a restore puts all files into one directory, so restore_if_missing cannot be combined "
                               "with fs_data_dirs or fs_metadata_dir", path=str(root))
-    if not (creates or options.answers or is_dir(root)):
+    if not (creates or options.hands_over or is_dir(root)):
         return open_store()
-    if options.answers:
+    if options.hands_over:
         close_on_sigterm()
     opening = _Opening(turn_to_open(roots, options), options, key, timeout_s)
-    is_restorable = options.answers or (is_whole and (Standing.read(root).origin or is_dir(root / OUTDATED)))
+    is_restorable = options.hands_over or (is_whole and (Standing.read(root).origin or is_dir(root / OUTDATED)))
     then = opening.restoring() if is_restorable else opening.leniently(opening.checking, _PATIENCE_S)
     store = open_store()
     try:
@@ -105,7 +105,7 @@ class _Opening:
             return None
         except UNREACHABLE as error:
             self._turn.is_gated = not self._turn.may_go_on
-            if self._options.answers:
+            if self._options.hands_over:
                 _log.warning("%s: it is opened as it is, because its repository cannot be used: %s", self._root, error)
             return None
 
@@ -123,23 +123,23 @@ class _Opening:
             if branch != current.directory_id:
                 return None if service.source(branch) else partial(self._backing_up, branch)
             _record_ends(directory, current, self._options.name)
-            if self._options.answers and any(other_archives(turn.repository, turn.roots)):
+            if self._options.hands_over and any(other_archives(turn.repository, turn.roots)):
                 return self._taking_and_backing_up      # This archive lacks what it has archived elsewhere.
             named = current.records[-1].ends.keys() if current.records else None
             # Only a backup has the name of an encrypted table.
-            return partial(self._naming, set(named or ())) if self._options.answers and self._key else None
+            return partial(self._naming, set(named or ())) if self._options.hands_over and self._key else None
 
     def _taking(self, *, is_required: bool) -> None:
         def take() -> None:
             with self._turn.locked():
                 self._turn.take()
 
-        if self._options.answers and is_required:
+        if self._options.hands_over and is_required:
             with access.opened(self._turn.repository, self._key):
                 take()
         else:
-            self.leniently(take, None if self._options.answers else _PATIENCE_S)
-        if self._options.answers:
+            self.leniently(take, None if self._options.hands_over else _PATIENCE_S)
+        if self._options.hands_over:
             self._turn.wait_for_backup()
 
     def _backing_up(self, branch: str) -> None:

@@ -57,13 +57,13 @@ class Service:
     @cached_property
     def counted_records(self) -> list[Record]:
         """The backups that a retention policy counts. The automatic ones displace none of a further name."""
-        counts_all = self.holder is not None and self.holder.answers and len(self.homes) == 1
+        counts_all = self.holder is not None and self.holder.hands_over and len(self.homes) == 1
         return [record for record in self.own_records if counts_all or not record.is_automatic] or self.own_records
 
     @property
     def is_unclaimed(self) -> bool:
         """Whether no backup and no `restore_if_missing` has asked for the name, as for a drill that archives."""
-        return all(record.is_automatic for record in self.records) and not (self.holder and self.holder.answers)
+        return all(record.is_automatic for record in self.records) and not (self.holder and self.holder.hands_over)
 
     @property
     def is_known_otherwise(self) -> bool:

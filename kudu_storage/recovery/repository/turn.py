@@ -8,6 +8,7 @@
 """
 import contextlib
 import fcntl
+import math
 import os
 import random
 import time
@@ -28,7 +29,7 @@ from kudu_storage.errors import InvalidArgument, KuduStorageError, NotFound, Wai
 from kudu_storage.fs.files import kinds
 from kudu_storage.fs.files.permissions import Permissions, give_away
 from kudu_storage.fs.files.server_keys import provider_for_open
-from kudu_storage.fs.object_stores.paths import Location
+from kudu_storage.fs.object_stores.paths import Location, RemotePath
 from kudu_storage.fs.roots import ServerRoots, server_roots
 from kudu_storage.recovery.repository import access
 from kudu_storage.recovery.repository.catalog import open_catalog
@@ -36,7 +37,7 @@ from kudu_storage.recovery.repository.continuing import Directory, new_branch
 from kudu_storage.recovery.repository.services import Service
 from kudu_storage.recovery.repository.sources import permissions_for_home
 from kudu_storage.recovery.repository.stored.files import TURNS, Repository, is_there, timeline_mark
-from kudu_storage.recovery.repository.stored.turns import ANSWER_S, ENDED, ENDING_S, LEASE, POLL_S, Holder, Turns
+from kudu_storage.recovery.repository.stored.turns import ENDED, ENDING_S, LEASE, POLL_S, RESPONSE_S, Holder, Turns
 from kudu_storage.recovery.repository.storing import other_archives, store_backup
 from kudu_storage.wal.archive.archiver import Signal
 from kudu_storage.wal.archive.stores import ObjectStore
@@ -48,7 +49,7 @@ from kudu_storage.wal.standing import Standing
 _log = get_logger(__name__)
 UNREACHABLE: Final = (OSError, NotFound)
 _ATTEMPTS: Final = 5
-_LOCK_WAIT_S: Final = 2 * (ANSWER_S + ENDING_S)
+_LOCK_WAIT_S: Final = 2 * (RESPONSE_S + ENDING_S)
 _LOCK_POLL_S: Final = 0.02
 _BACKUP_PATIENCE_S: Final = 10.0
 # A backup is due after so many segments, or one for each MiB of the last backup. A start then fetches no more of them.
@@ -66,14 +67,14 @@ class Turn(TurnPort):
 
     def __init__(self, roots: ServerRoots, options: ArchiveOptions) -> None:
         self.roots, self._options, self._root = roots, options, roots.wal_root
-        self.is_gated, self.may_go_on = options.answers, not Standing.read(self._root).origin
+        self.is_gated, self.may_go_on = options.hands_over, not Standing.read(self._root).origin
         self.taken_count = 0
         self._members: dict[TurnMember, None] = {}
         self._has_rest = False          # whether a log was closed with writes that are not archived
         self._connected: Repository | None = None
         self._seat: Location | None = None
         self._held = ""                 # the id of the turn, as far as this process knows
-        self._ending: Signal | None = None      # of the thread that answers
+        self._ending: Signal | None = None      # of the thread that responds
         self._backup: Thread | None = None
         self._is_backup_cancelled = self.has_begun_backup = False
 
@@ -81,6 +82,12 @@ class Turn(TurnPort):
     def repository(self) -> Repository:
         self._connected = self._connected or Repository(self._options.target)
         return self._connected
+
+    @property
+    def next_response_by(self) -> float:
+        """When its object store is due to respond, by which a slow one is told from one that is silent."""
+        root = self._connected and self._connected.root
+        return root.next_response_by if isinstance(root, RemotePath) else -math.inf
 
     @contextlib.contextmanager
     def looking(self, *, to_write: bool = False) -> Iterator[tuple[Directory, Service]]:
@@ -152,12 +159,13 @@ class Turn(TurnPort):
             return False
         if turns.is_anonymous:
             return is_anonymous
-        return directory.standing.has_taken(turns.last, self._root) and (turns.is_leased or not self._options.answers)
+        return directory.standing.has_taken(turns.last, self._root) \
+            and (turns.is_leased or not self._options.hands_over)
 
     def _holder(self, directory: Directory, service: Service, branch: str) -> Holder:
         before = service.holder or Holder(is_bound=True)
         return Holder(before.name or service.name, branch, os.uname().nodename, directory.path,
-                      before.is_bound or directory.is_named, self._options.answers)
+                      before.is_bound or directory.is_named, self._options.hands_over)
 
     def _confirm(self, taken: Turns, before: Directory, former: Service, branch: str, *, is_anonymous: bool,
                  backs_up: bool) -> None:
@@ -236,7 +244,7 @@ class Turn(TurnPort):
     def _may_archive(self, turns: Turns) -> bool:
         """It still may while it hands the turn over."""
         is_own = Standing.read(self._root).has_taken(turns.last, self._root) \
-            and (turns.is_live or not self._options.answers)
+            and (turns.is_live or not self._options.hands_over)
         self._held = turns.last if is_own else ""
         return is_own
 
@@ -265,10 +273,10 @@ class Turn(TurnPort):
     def join(self, member: TurnMember, options: ArchiveOptions) -> None:
         """It does not block, and never raises."""
         self._members[member] = None
-        if options.answers and self._ending is None:
+        if options.hands_over and self._ending is None:
             self._options, self._ending = options, Signal()
             with contextlib.suppress(RuntimeError):     # Others then take it for killed.
-                Thread(partial(self._answer, self._ending), "kudu-storage turn").start()
+                Thread(partial(self._respond, self._ending), "kudu-storage turn").start()
 
     def leave(self, member: TurnMember, *, has_rest: bool, ends: bool) -> None:
         """With `ends`, end the turn after the directory's last log. It never raises."""
@@ -286,17 +294,17 @@ class Turn(TurnPort):
             backup.join(_BACKUP_PATIENCE_S)
             self._is_backup_cancelled = True
             backup.join(_BACKUP_PATIENCE_S)
-        if ends and self._options.answers and not self._has_rest:
-            with contextlib.suppress(KuduStorageError, OSError):        # The next directory then waits for an answer.
+        if ends and self._options.hands_over and not self._has_rest:
+            with contextlib.suppress(KuduStorageError, OSError):        # The next directory then waits for a response.
                 within(_BACKUP_PATIENCE_S, partial(self._end, is_asked=False))
 
-    def _answer(self, ending: Signal) -> None:
+    def _respond(self, ending: Signal) -> None:
         while True:
             ending.wait(POLL_S)
             if ending is not self._ending:
                 return
             with contextlib.suppress(KuduStorageError, OSError):        # The archiver reports a store that fails.
-                if any(member.answers for member in list(self._members)) and not (
+                if any(member.responds for member in list(self._members)) and not (
                         self._seat is not None and is_there(self._seat / TURNS / (self._held + LEASE))):
                     self._end(is_asked=True)
 
@@ -331,12 +339,12 @@ class Turn(TurnPort):
         source = service.source(branch)
         if source is None or not source.records:
             # No other backup leads to the timelines of a copy or a restore that has got a name of its own.
-            return self._options.answers or bool(directory.standing.origin) or (
+            return self._options.hands_over or bool(directory.standing.origin) or (
                 directory.standing.branch != branch and bool(directory.timelines) and not (source and source.logs))
         newest = source.records[-1]
         count = sum(history.branches[-1].last - (newest.ends[one].sequence if one in newest.ends else 0)
                     for one, history in source.logs.items())
-        return self._options.answers and count >= max(_SEGMENTS_PER_BACKUP,
+        return self._options.hands_over and count >= max(_SEGMENTS_PER_BACKUP,
                                                       sum(pack.size_bytes for pack in newest.packs) // MIB)
 
     def wait_for_backup(self) -> None:

@@ -200,7 +200,7 @@ class LogArchive(ArchivePort):
         self._turn.admit(open_gate)
 
     @property
-    def answers(self) -> bool:
+    def responds(self) -> bool:
         return self._writer.is_admitted
 
     def bar(self) -> None:
@@ -345,7 +345,7 @@ class LogArchive(ArchivePort):
     def _last_progress(self) -> float:
         place = self.place
         progress_at = self._progress_at if self._archiver.is_running(self) else place.progress_at
-        return progress_at if place.root is None else max(progress_at, place.root.next_response_by)
+        return max([progress_at, *(one.next_response_by for one in (place.root, self._turn) if one is not None)])
 
     def _wait_across_truncations(self, deadline: Callable[[], float], sleep: Callable[[float], object] | None, *,
                                  rolls: bool) -> bool:

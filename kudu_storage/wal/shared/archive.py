@@ -41,7 +41,7 @@ class SharedLogArchive(LogArchive):
             with contextlib.suppress(MissingExtra):
                 own = ArchiveOptions.of(shared.name, shared.timeout_s)
         self._can_archive = own is not None
-        own = replace(own, service=shared.service, is_named=shared.is_named, answers=shared.answers) if own \
+        own = replace(own, service=shared.service, is_named=shared.is_named, hands_over=shared.hands_over) if own \
             else ArchiveOptions(shared.name, shared.name, None, shared.timeout_s)
         if shared.service and not self._can_archive:
             writer.admit = self._refuse
@@ -88,8 +88,8 @@ class SharedLogArchive(LogArchive):
         raise self._inability()
 
     @property
-    def answers(self) -> bool:
-        return super().answers and self._take_lock()
+    def responds(self) -> bool:
+        return super().responds and self._take_lock()
 
     @property
     def _ends_turn(self) -> bool:

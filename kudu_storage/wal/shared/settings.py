@@ -28,7 +28,7 @@ class SharedArchive:
     is_adoptable: bool
     service: str
     is_named: bool
-    answers: bool
+    hands_over: bool
 
     @classmethod
     def of(cls, options: LogOptions) -> Self | None:
@@ -36,7 +36,7 @@ class SharedArchive:
             return None
         name = archive.name if archive.address else os.path.realpath(archive.name)
         return cls(name, archive.timeout_s, archive.target == archive.name, archive.service, archive.is_named,
-                   archive.answers)
+                   archive.hands_over)
 
     def __str__(self) -> str:
         return f"archive={self.name!r} and archive_timeout={self.timeout_s}"

@@ -19,7 +19,7 @@ SHARING = pytest.mark.parametrize("shared", [False, pytest.param(True, marks=pyt
 @pytest.fixture(autouse=True)
 def repository(own_directory, monkeypatch):
     os.mkdir("safe")
-    monkeypatch.setattr(turns, "ANSWER_S", 2.0)
+    monkeypatch.setattr(turns, "RESPONSE_S", 2.0)
 
 
 @pytest.fixture
@@ -84,9 +84,9 @@ def test_a_directory_that_is_open_elsewhere_is_not_replaced_by_a_restore():
             new.open(table_name="other", **NAMED)
 
 
-def test_a_holder_that_does_not_answer_goes_to_a_side_branch_and_fails_the_check(old, new, monkeypatch):
+def test_a_holder_that_does_not_respond_goes_to_a_side_branch_and_fails_the_check(old, new, monkeypatch):
     with monkeypatch.context() as patch:
-        patch.setattr(Turn, "_answer", lambda *_: None)
+        patch.setattr(Turn, "_respond", lambda *_: None)
         former = old.open(**NAMED)
     with former:
         old.add(former, 1)

@@ -298,7 +298,7 @@ def test_a_drill_does_not_pass_for_a_log_whose_last_segment_is_not_archived_yet(
                 rebuilt()
 
 
-def test_a_log_that_is_rebuilt_in_its_own_directory_must_be_told_to_take_over() -> None:
+def test_a_log_that_is_rebuilt_in_its_own_directory_needs_take_over() -> None:
     with opened() as log:
         add(log, "a")
         log.backup("backup")

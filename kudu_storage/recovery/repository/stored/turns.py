@@ -2,7 +2,7 @@
 
     turns/NUMBER-TOKEN          The highest number is the pointer to the directory that may write.
     turns/NUMBER-TOKEN.lease    Its holder looks for this file each second. Deleting it asks for the turn.
-    turns/NUMBER-TOKEN.ended    Its holder has archived everything, or does not answer.
+    turns/NUMBER-TOKEN.ended    Its holder has archived everything, or does not respond.
 
 pyarrow has no conditional writes. So a directory writes its record and then lists the others, and has the turn only if
 none is as high. Of two that try at once, at least one sees the other.
@@ -22,8 +22,8 @@ from kudu_storage.recovery.repository.stored.files import TURNS, Repository, ent
 LEASE: Final = ".lease"
 ENDED: Final = ".ended"
 POLL_S: Final = 1.0
-ANSWER_S: Final = 5.0       # A holder that is silent for so long is taken for killed.
-ENDING_S: Final = 30.0      # for a holder that has answered, to archive its last segments
+RESPONSE_S: Final = 5.0       # A holder that is silent for so long is taken for killed.
+ENDING_S: Final = 30.0      # for a holder that has responded, to archive its last segments
 _LOOK_S: Final = 0.1
 _ID: Final = re.compile(r"([0-9]{6,18})-([0-9a-f]*)")
 
@@ -33,7 +33,7 @@ class Holder(NamedTuple):
 
     Attributes:
         is_bound: Whether a program that does not give the name must have this path.
-        answers: Whether it hands the turn over when it is asked, as with `restore_if_missing`.
+        hands_over: Whether it hands the turn over when it is asked, as with `restore_if_missing`.
     """
 
     name: str = ""
@@ -41,7 +41,7 @@ class Holder(NamedTuple):
     host: str = ""
     path: str = ""
     is_bound: bool = False
-    answers: bool = False
+    hands_over: bool = False
 
 
 class Turns:
@@ -86,10 +86,10 @@ class Turns:
         began = time.monotonic()
         while (now := self.again()).last == self.last and now.is_live:
             waited_s = time.monotonic() - began
-            if not now.is_leased and waited_s > ANSWER_S:       # A holder answers by renewing its lease.
+            if not now.is_leased and waited_s > RESPONSE_S:       # A holder responds by renewing its lease.
                 self.mark(ENDED)
                 return
-            if waited_s > ANSWER_S + ENDING_S:
+            if waited_s > RESPONSE_S + ENDING_S:
                 raise WaitTimeout("the directory that writes under this name cannot archive its last writes",
                                   path=str(self._home), advice="try again, and see that program's log")
             sleep(_LOOK_S)
@@ -98,7 +98,7 @@ class Turns:
         """Write the next turn, and return the listing in which it is the last, or None if another was as early."""
         number = self._numbers.get(self.last, 0) + 1
         own = f"{number:06d}-{'' if is_anonymous else secrets.token_hex(8)}"
-        self._repository.write(self._directory / (own + (LEASE if holder.answers else ENDED)), b"")
+        self._repository.write(self._directory / (own + (LEASE if holder.hands_over else ENDED)), b"")
         self._repository.write(self._directory / own, encode_checked(holder._asdict()))
         now = self.again()
         if [name for name, other in now._numbers.items() if other >= number] == [own]:

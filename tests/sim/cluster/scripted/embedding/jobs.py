@@ -179,7 +179,7 @@ class Jobs:
     def restore_kept_moments(self):
         """No time is refused from the oldest backup's end to the last archived operation, if no truncation follows."""
         with access.opened(self.site.archive, self.site.key, ()) as repository, open_catalog(repository) as catalog:
-            oldest = min(max(record.started, record.last_timestamp) for record in catalog.records)
+            oldest = min(max(record.started, record.last_timestamp) for record in catalog.service(NAME).records)
         model = self.model
         moments = [(at, number) for at, number in model.moments
                    if at > oldest and model.truncated <= number and model.states[number] != model.content]
