@@ -25,6 +25,8 @@ class Standing(NamedTuple):
         is_new_branch: Whether that restore has left the branch of its original, as one of an earlier time does.
         takes_over: Whether it was told to replace that name's service.
         path: Where it has taken its last turn.
+        seen: The state of the branch that it was restored from, if it may replace that branch only in this state.
+        earlier_branches: The last ones that its branch has succeeded, which a further repository may still be on.
     """
 
     name: str = ""
@@ -34,6 +36,8 @@ class Standing(NamedTuple):
     is_new_branch: bool = False
     takes_over: bool = False
     path: str = ""
+    seen: str = ""
+    earlier_branches: tuple[str, ...] = ()
 
     @classmethod
     def read(cls, root: Path) -> Standing:
@@ -41,14 +45,15 @@ class Standing(NamedTuple):
         path = kinds.STANDING.path(root)
         found = decode_checked(read_if_present(path, "the directory's standing") or b"", lambda stored: cls(**stored),
                                path) or cls()
-        return found._replace(turns=tuple(found.turns))
+        return found._replace(turns=tuple(found.turns), earlier_branches=tuple(found.earlier_branches))
 
     def has_taken(self, turn: str, root: Path) -> bool:
         """Return False for a copy at another path, which must ask the original for the turn."""
         return turn in self.turns and self.path == os.path.realpath(root)
 
-    def after_turn(self, turn: str, branch: str, root: Path) -> Standing:
-        return Standing(self.name, branch, (*self.turns, turn)[-_TURNS_MAX:], path=os.path.realpath(root))
+    def after_turn(self, turn: str, branch: str, root: Path, earlier_branches: tuple[str, ...]) -> Standing:
+        return Standing(self.name, branch, (*self.turns, turn)[-_TURNS_MAX:], path=os.path.realpath(root),
+                        earlier_branches=earlier_branches)
 
     def write(self, root: Path) -> None:
         """Raises OSError."""

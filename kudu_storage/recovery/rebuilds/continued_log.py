@@ -26,9 +26,10 @@ from kudu_storage.wal.segment_rewrite import rewrite_segment
 
 
 class ContinuedLog(NamedTuple):
-    """The consecutive segments from which a tablet was replayed, and the positions of their consumers."""
+    """The consecutive segments from which a tablet was replayed, the last archived one, and their consumers."""
 
     segments: Sequence[SegmentFile]
+    archived_sequence: int
     positions: Mapping[str, int]
 
     def term_starts(self) -> Iterator[TermStart]:
@@ -38,12 +39,13 @@ class ContinuedLog(NamedTuple):
                 yield TermStart(first.last_replicate.term, first.min_replicate_index or 0, first.min_timestamp or 0)
 
     def write(self, directory: Path, tablet_id: str, rows: RecoveredRows, disk: Disk) -> OpId:
-        """Durably write the segments that the rows and the consumers need, and return the last operation."""
+        """Durably write the segments that the rows, the consumers and the archive need, and return its end."""
         needed = min([rows.applied.index if rows.applied else 0, *self.positions.values()])
         for file in reversed(self.segments):
             with open_segment(file.path) as segment:
                 copy_segment(segment, str(directory), disk)
-            if 0 < (first_entries(file.path).min_replicate_index or 0) <= needed:
+            if (file.sequence or 0) <= self.archived_sequence \
+                    and 0 < (first_entries(file.path).min_replicate_index or 0) <= needed:
                 break
         for name, position in self.positions.items():
             NumberFile(consumer_path(str(directory), name)).write(position, disk)

@@ -18,6 +18,7 @@ shed orphaned blocks, a long log or many small rowsets.
 import contextlib
 import itertools
 import os
+import secrets
 import shutil
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
@@ -148,6 +149,8 @@ def write_replica(superblock: Superblock, consensus: pb.ConsensusMetadataPB, uui
     roots = _roots(out, tablet_id, uuid, writing.key, disk)
     writing.on_tablet(tablet_id)
     with contextlib.closing(_writable_blocks(roots, disk)) as new_blocks, _undone_on_failure(roots, tablet_id):
+        if log is not None:     # A repair would take another restore's block with the same id for a copy.
+            new_blocks.notify_block_id(secrets.randbits(48))
         rowsets, rowset_blocks = _write_rowsets(superblock, recovered, new_blocks, writing, snapshot)
         write_consensus_metadata(roots.metadata_root / CONSENSUS_META / tablet_id, consensus, disk=disk)
         disk.make_dir(str(directory := roots.wal_root / WALS / tablet_id))

@@ -129,11 +129,11 @@ class Rebuilding:
 
     def one(self, files: TabletFiles, blocks: BlockManager | None, options: ReplayOptions,
             on_replay: Callable[[Replay], None] = lambda _: None, *, positions: Mapping[str, int] | None = None,
-            continues: bool = False) -> RebuildResult:
+            continues: bool = False, archived_sequence: int = 0) -> RebuildResult:
         """Rebuild a replica or a log. `on_replay` gets a replica's replay, whether or not that could be written.
 
         `positions` are those of its consumers, if later ones are known than its own. With `continues`, the result goes
-        on in the source's log if it can, and a tablet then keeps its id.
+        on in the source's log if it can, and a tablet then keeps its id and the segments from `archived_sequence` on.
 
         Raises CorruptionError if its history is incomplete or does not reach the requested time, ViewOutdated if a
         writer keeps changing it, and the errors of writing.
@@ -151,10 +151,12 @@ class Rebuilding:
                     continues = False
                     continue
                 try:
-                    done = self._write(files, result, read, own, writing, scratch,
-                                       ContinuedLog(_segments_of(files, own), positions or {}) if continues else None)
+                    done = self._write(files, result, read, own, writing, scratch, ContinuedLog(
+                        _segments_of(files, own), archived_sequence, positions or {}) if continues else None)
                 except (*UNREADABLE, InternalError, ViewOutdated):
-                    if result.report.problems or before == (FilesVersion.of(files), end_of_log(files)):
+                    if continues and options.continuation and options.continuation.surviving:
+                        continues = False       # The original is running, and its log has gone on since the replay.
+                    elif result.report.problems or before == (FilesVersion.of(files), end_of_log(files)):
                         on_replay(result)
                         raise
                 else:

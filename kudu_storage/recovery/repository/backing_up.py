@@ -10,12 +10,13 @@ from kudu_storage.fs.roots import server_roots
 from kudu_storage.recovery.backup.directory import require_source
 from kudu_storage.recovery.repository import access
 from kudu_storage.recovery.repository.access import AnyPath, Key
-from kudu_storage.recovery.repository.continuing import new_branch
+from kudu_storage.recovery.repository.continuing import Role, new_branch
 from kudu_storage.recovery.repository.listing import BackupInfo, backup_info
 from kudu_storage.recovery.repository.sources import permissions_for_home
 from kudu_storage.recovery.repository.storing import other_archives, require_repository, store_backup
 from kudu_storage.recovery.repository.turn import Turn
 from kudu_storage.wal.archive_options import ArchiveOptions
+from kudu_storage.wal.standing import Standing
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,11 +68,14 @@ def backup(source: AnyPath, location: AnyPath, *, name: str | None = None, key: 
         require_source(roots, access.provider_for(key))
         elsewhere = list(other_archives(repository, roots))
         options, is_archiving = ArchiveOptions.of(repository.address, None), None in elsewhere
-        own = Turn(roots, options.of_service(roots.wal_root, None, hands_over=False))
-        turn = own if name is None else Turn(roots, options.of_service(roots.wal_root, name, hands_over=False))
-        if turn is not own:
-            _begin_name(turn, own, is_archiving=is_archiving)
-        if take_over:
+        role = Role.OWN if is_archiving or not (elsewhere and Standing.read(roots.wal_root).branch) \
+            else Role.FURTHER_TAKEN_OVER if take_over else Role.FURTHER
+        turn = Turn(roots, options.of_service(roots.wal_root, name, hands_over=False), role)
+        if name is not None:
+            own = Turn(roots, options.of_service(roots.wal_root, None, hands_over=False),
+                       Role.OWN if role is Role.OWN else Role.FURTHER)
+            _begin_name(turn, own, is_archiving=is_archiving, may_rename=role is Role.OWN)
+        if take_over and role is Role.OWN:
             _tell_to_take_over(turn)
         with turn.looking(to_write=True) as (directory, service):
             branch = directory.branch_in(service)
@@ -92,7 +96,7 @@ def backup(source: AnyPath, location: AnyPath, *, name: str | None = None, key: 
         return BackupReport(service.name, backup_info(record), tuple(warnings))
 
 
-def _begin_name(turn: Turn, own: Turn, *, is_archiving: bool) -> None:
+def _begin_name(turn: Turn, own: Turn, *, is_archiving: bool, may_rename: bool) -> None:
     """Let a new name stand for the directory's service, or else become the directory's own."""
     with turn.looking() as (directory, service):
         if service.sources or service.corrupt:
@@ -100,8 +104,9 @@ def _begin_name(turn: Turn, own: Turn, *, is_archiving: bool) -> None:
     try:
         own.take_for_backup(is_archiving=is_archiving)
     except InvalidArgument:
-        with contextlib.suppress(PermissionError):      # Then it needs the name each time.
-            directory.standing._replace(name=directory.name).write(directory.root)
+        if may_rename:
+            with contextlib.suppress(PermissionError):      # Then it needs the name each time.
+                directory.standing._replace(name=directory.name).write(directory.root)
         return
     with own.looking() as (_, named):
         if named.home != service.home:
@@ -118,4 +123,4 @@ def _tell_to_take_over(turn: Turn) -> None:
         except DirectoryOutdated:
             if not directory.continues(service):
                 standing = standing._replace(branch=new_branch(), is_new_branch=True)
-            standing._replace(origin=service.name, takes_over=True).write(directory.root)
+            standing._replace(origin=service.name, takes_over=True, seen="").write(directory.root)

@@ -4,15 +4,17 @@ It may if it continues exactly the end of the name's current branch, or was told
 the directory's standing and its path count.
 """
 import contextlib
+import enum
 import os
 import secrets
-from functools import cached_property
+from functools import cached_property, partial
 from pathlib import Path
 
 from kudu_storage.common.shell import command
 from kudu_storage.errors import DirectoryOutdated
 from kudu_storage.fs.files.layout import segment_name
 from kudu_storage.fs.files.presence import is_dir
+from kudu_storage.fs.files.server_keys import find_key
 from kudu_storage.fs.roots import ServerRoots
 from kudu_storage.recovery.repository.catalog import Catalog
 from kudu_storage.recovery.repository.services import Service
@@ -34,6 +36,14 @@ from kudu_storage.wal.reader import list_segments, open_segment
 from kudu_storage.wal.standing import Standing
 
 
+class Role(enum.Enum):
+    """A directory's standing is that in its own repository. A further one only gets its backups, and leaves it so."""
+
+    OWN = enum.auto()
+    FURTHER = enum.auto()
+    FURTHER_TAKEN_OVER = enum.auto()
+
+
 def new_branch() -> str:
     return secrets.token_hex(16)
 
@@ -44,11 +54,15 @@ class Directory:
     Args:
         name: The name that a program or a command gives, or else the last part of its path.
         is_named: Whether it was given. The directory may then have any path.
+        role: What the repository is to it.
     """
 
-    def __init__(self, roots: ServerRoots, name: str, *, is_named: bool) -> None:
+    def __init__(self, roots: ServerRoots, name: str, *, is_named: bool, role: Role = Role.OWN) -> None:
         self.roots, self.root, self.is_named = roots, roots.wal_root, is_named
         self.path, self.standing = os.path.realpath(roots.wal_root), Standing.read(roots.wal_root)
+        self._role = role
+        if role is not Role.OWN:
+            self.standing = self.standing._replace(origin="", is_new_branch=False, takes_over=False)
         self.name = name if is_named else self.standing.name or name
 
     @cached_property
@@ -89,9 +103,17 @@ class Directory:
             is_copy = standing.origin or any(is_dir(service.repository.root / one) for one in self.timelines)
             return standing.branch if standing.branch and not is_copy else new_branch()
         current = service.pick(None, None)
+        if self._role is Role.FURTHER_TAKEN_OVER and (standing.branch != current.directory_id
+                                                      or self.continues(service)):
+            return standing.branch
         self.require_home(service)
         if self._is_restore_of(service) and standing.is_new_branch and (standing.takes_over or self._is_home(service)):
+            if standing.seen not in ("", current.state) and current.directory_id != standing.branch:
+                raise self._refusal(service, f"{service.name!r} has gone on since the directory was restored")
             return standing.branch
+        if self._role is Role.FURTHER and current.directory_id in standing.earlier_branches \
+                and all(standing.branch != one.directory_id for one in service.generations.values()):
+            return standing.branch      # It has replaced that branch in its own repository.
         if (lack := self._lack_of(service, current)) is not None:
             raise self._refusal(service, f"the directory does not continue {service.name!r}, because {lack}")
         return current.directory_id
@@ -119,14 +141,19 @@ class Directory:
     def _refusal(self, service: Service, detail: str, advice: str = "") -> DirectoryOutdated:
         place, name = service.repository.public, service.name
         if self.logs:
-            own = command("archive", "backup", self.root, place, "--name", f"{name}-{secrets.token_hex(3)}")
-            ways = [advice, f"{own} gives the directory a name of its own",
-                    f"{command('archive', 'backup', self.root, place, '--name', name, '--take-over')} makes it the "
-                    "service, and gives up what it lacks"]
+            own, backing_up = f"{name}-{secrets.token_hex(3)}", partial(command, "archive", "backup", self.root, place)
+            ways = [advice or "to go on from the repository, move the directory away and restore it",
+                    f"{backing_up('--name', own)} gives the directory a name of its own"
+                    + (f", which then is its archive_name, {own!r}" if self.is_named else ""),
+                    f"{backing_up('--name', name, '--take-over')} makes it the service, and gives up what it lacks",
+                    "an encrypted directory needs --encryption_key_file for these" * self._is_encrypted()]
         else:
             ways = [advice, "for another service, an archive_name of its own",
                     f"{command('archive', 'restore', place, name, self.root, '--take-over')} restores that one here"]
         return DirectoryOutdated(detail, path=str(self.root), advice="; ".join(filter(None, ways)))
+
+    def _is_encrypted(self) -> bool:
+        return any(find_key(log) is not None for log in self.logs.values())
 
     def _lack_of(self, service: Service, current: Source) -> str | None:
         """Say what the current branch has and the directory lacks. The holder of the turn may have dropped tables."""
@@ -171,6 +198,11 @@ def _reaches(log: Path, last: Branch, *, is_holder: bool) -> bool:
             return True
         with contextlib.suppress(*UNREADABLE), open_segment(log / segment_name(last.last)) as segment:
             return Outline.of(segment)[:4] == archived[:4] or (is_holder and not archived.is_closed)
+        with contextlib.suppress(*UNREADABLE), open_segment(log / segment_name(last.last + 1)) as segment:
+            own = Outline.of(segment)       # It was restored from a backup that begins there.
+            if own.writer and archived.writer_id in (own.writer.id, own.writer.previous_id) \
+                    and own.first_index in (0, last.last_index + 1):
+                return True
     files = list_segments(log)
     record = read_record(log)       # The archiver may have gone on, and log GC with it.
     return (record is not None and record.timeline == last.name and record.sequence >= last.last) \

@@ -7,6 +7,7 @@
 - One process at a time restores a directory. Each step is done only if needed, so any opening completes them.
 """
 import contextlib
+import fnmatch
 import math
 import os
 import shutil
@@ -35,7 +36,7 @@ from kudu_storage.errors import (
 )
 from kudu_storage.fs.file_system import contents
 from kudu_storage.fs.files import kinds
-from kudu_storage.fs.files.layout import segment_name
+from kudu_storage.fs.files.layout import WALS, segment_name
 from kudu_storage.fs.files.permissions import Permissions, make_parents
 from kudu_storage.fs.files.presence import exists, is_dir
 from kudu_storage.fs.files.staged_directory import INNER_STAGING, StagedDirectory
@@ -125,9 +126,10 @@ class _Opening:
             _record_ends(directory, current, self._options.name)
             if self._options.hands_over and any(other_archives(turn.repository, turn.roots)):
                 return self._taking_and_backing_up      # This archive lacks what it has archived elsewhere.
-            named = current.records[-1].ends.keys() if current.records else None
             # Only a backup has the name of an encrypted table.
-            return partial(self._naming, set(named or ())) if self._options.hands_over and self._key else None
+            known = {*(one for record in current.records[-1:] for one in record.ends)} if self._key \
+                else current.tablet_ids
+            return partial(self._adding_tables, known) if self._options.hands_over else None
 
     def _taking(self, *, is_required: bool) -> None:
         def take() -> None:
@@ -146,8 +148,9 @@ class _Opening:
         """The first write would otherwise wait for it."""
         self.leniently(partial(self._turn.back_up, branch))
 
-    def _naming(self, named: set[str]) -> None:
-        if not {files.tablet_id for files in logs_of(self._turn.roots)} <= named | {""}:
+    def _adding_tables(self, known: set[str]) -> None:
+        """A table that was created or restored here counts as a write."""
+        if not {files.tablet_id for files in logs_of(self._turn.roots)} <= known | {""}:
             self._taking_and_backing_up()
 
     def _taking_and_backing_up(self) -> None:
@@ -203,6 +206,9 @@ class _Opening:
                 refusal.advice = "close the directory in all processes; the next opening then catches up"
                 return False
             if not directory.is_stored_in(service):
+                return False
+            if foreign := _foreign_entries(self._root):
+                refusal.advice = f"move {', '.join(foreign)} out of the directory; the next opening then catches up"
                 return False
             (aside := self._root / OUTDATED).mkdir(0o700, exist_ok=True)
             os.rename(kinds.STANDING.path(self._root), kinds.STANDING.path(aside))
@@ -270,6 +276,13 @@ def _record_ends(directory: Directory, current: Source, location: str) -> None:
             last = history.current()[-1]
             with contextlib.suppress(NotFound), open_segment(log / segment_name(last.last)) as segment:
                 write_record(str(log), ArchiveRecord.up_to(segment, location, last.name), Disk())
+
+
+def _foreign_entries(root: Path) -> list[str]:
+    """Return the names in a directory that are not of its store, and that a restore would not bring back."""
+    patterns = {kind.name.partition("/")[0] for kind in kinds.KINDS if kinds.Place.ARCHIVE not in kind.place}
+    return [name for name in contents(root) if name not in ("lost+found", WALS) and not name.startswith(".kudu")
+            and not any(fnmatch.fnmatchcase(name, pattern) for pattern in patterns)]
 
 
 def _is_missing(root: Path) -> bool:

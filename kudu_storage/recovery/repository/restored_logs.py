@@ -47,7 +47,8 @@ class RestoreOptions:
     """The arguments of restore().
 
     The result must reach the end of `passed_over`, which is a corrupt backup.
-    `surviving_loss` says why what is left of the original is not used.
+    `surviving_loss` says why what is left of the original is not used. With `is_start`, the result takes the name over
+    only if that has not gone on.
     """
 
     at: int | None = None
@@ -59,6 +60,7 @@ class RestoreOptions:
     progress: Callable[[RebuildProgress], None] = lambda _: None
     passed_over: Record | None = None
     takes_over: bool = False
+    is_start: bool = False
     accept_loss: bool = False
     surviving_loss: str | None = None
 
@@ -334,8 +336,10 @@ class RestoredLogs:
             progress=lambda done, total, _: options.progress(RebuildProgress("replaying", done, total)))
         self.continues &= options.passed_over is None and (continuation is None or (
             continuation.problem is None and [part.last_index for part in continuation.parts] == [None]))
+        stored = self._source.logs.get(tablet_id)
         result = self._rebuilding.one(files, blocks, replace(self._rebuilding.options, continuation=continuation),
-                                      positions=self._positions(files, continuation), continues=self.continues)
+                                      positions=self._positions(files, continuation), continues=self.continues,
+                                      archived_sequence=0 if stored is None else stored.current()[-1].last)
         self.continues &= result.tablet_id in (None, tablet_id)
         # An earlier backup stands in for a corrupt one only if it leads as far.
         if options.passed_over and (end := options.passed_over.ends.get(tablet_id)) \

@@ -135,8 +135,9 @@ def restore(location: AnyPath, name: str, out: AnyPath, *, at: int | datetime | 
 
 def restore_latest(repository: Repository, name: str, out: Path, key: Key) -> RestoreReport:
     """Restore a service at its start, at a cost that does not grow with its older backups. Raises as restore()."""
-    return _attempts(repository, lambda catalog: _attempt(catalog, name, out, None, False, key,
-                                                          RestoreOptions(takes_over=True)), is_recent=True)
+    options = RestoreOptions(takes_over=True, is_start=True)
+    return _attempts(repository, lambda catalog: _attempt(catalog, name, out, None, False, key, options),
+                     is_recent=True)
 
 
 def _attempts(repository: Repository, attempt: Callable[[Catalog], RestoreReport], *, is_recent: bool = False
@@ -274,8 +275,10 @@ def restore_source(catalog: Catalog, service: Service, source: Source, out: Path
         try:
             results = logs.rebuild()
             if service.name not in source.logs and (logs.are_all or options.takes_over) and not output.is_in_place:
-                Standing(service.name if options.takes_over else "", source.directory_id if logs.continues
-                         else new_branch(), (), service.name, not logs.continues, options.takes_over).write(output.root)
+                branch = source.directory_id if logs.continues else new_branch()
+                Standing(service.name if options.takes_over else "", branch, (), service.name, not logs.continues,
+                         options.takes_over, seen=source.state if options.is_start else "",
+                         earlier_branches=service.branches_before(branch)).write(output.root)
             if source.logs and (options.takes_over or os.path.realpath(out) == source.path):
                 _record_archive(catalog.repository, output.root, results)
         except BaseException as error:

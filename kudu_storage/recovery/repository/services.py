@@ -6,6 +6,7 @@ than the chain records is a side branch: it has acknowledged writes that the ser
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from functools import cached_property
+from typing import Final
 
 from kudu_storage.common.hybrid_time import time_text
 from kudu_storage.common.shell import command
@@ -17,6 +18,8 @@ from kudu_storage.recovery.repository.sources import Source
 from kudu_storage.recovery.repository.stored.files import NAMES, RECORDS, SEAT, Repository, is_there
 from kudu_storage.recovery.repository.stored.records import Generation, Record
 from kudu_storage.recovery.repository.stored.turns import Holder, Turns
+
+_EARLIER_BRANCHES_MAX: Final = 16
 
 
 @dataclass(eq=False)
@@ -94,6 +97,11 @@ class Service:
     @property
     def current(self) -> Source | None:
         return next(reversed(self.line), None)
+
+    def branches_before(self, branch: str) -> tuple[str, ...]:
+        """Return the last branches that this one has succeeded, or will if it becomes the service."""
+        return tuple(one.directory_id for one in self.generations.values()
+                     if one.directory_id != branch)[-_EARLIER_BRANCHES_MAX:]
 
     @property
     def sides(self) -> list[Source]:

@@ -119,6 +119,11 @@ class Source:
         """The last segment of each timeline, and under "" the number of the last backup."""
         return {"": self.records[-1].number if self.records else 0, **{one.name: one.last for one in self.branches}}
 
+    @property
+    def state(self) -> str:
+        """A text that changes with each segment and backup."""
+        return f"{self.directory_id} {sorted(self.progress.items())}"
+
     def has_passed(self, progress: dict[str, int]) -> bool:
         """Return whether it has archived more segments since then."""
         return any(branch.last > progress.get(branch.name, 0) for branch in self.branches)

@@ -25,7 +25,7 @@ from kudu_storage.common.background.threads import Thread, sleep
 from kudu_storage.common.limits import MIB
 from kudu_storage.common.process.forks import after_fork_in_child
 from kudu_storage.common.shell import command
-from kudu_storage.errors import InvalidArgument, KuduStorageError, NotFound, WaitTimeout
+from kudu_storage.errors import DirectoryOutdated, InvalidArgument, KuduStorageError, NotFound, WaitTimeout
 from kudu_storage.fs.files import kinds
 from kudu_storage.fs.files.permissions import Permissions, give_away
 from kudu_storage.fs.files.server_keys import provider_for_open
@@ -33,7 +33,7 @@ from kudu_storage.fs.object_stores.paths import Location, RemotePath
 from kudu_storage.fs.roots import ServerRoots, server_roots
 from kudu_storage.recovery.repository import access
 from kudu_storage.recovery.repository.catalog import open_catalog
-from kudu_storage.recovery.repository.continuing import Directory, new_branch
+from kudu_storage.recovery.repository.continuing import Directory, Role, new_branch
 from kudu_storage.recovery.repository.services import Service
 from kudu_storage.recovery.repository.sources import permissions_for_home
 from kudu_storage.recovery.repository.stored.files import TURNS, Repository, is_there, timeline_mark
@@ -65,8 +65,8 @@ class Turn(TurnPort):
         taken_count: The number of turns that this process has taken.
     """
 
-    def __init__(self, roots: ServerRoots, options: ArchiveOptions) -> None:
-        self.roots, self._options, self._root = roots, options, roots.wal_root
+    def __init__(self, roots: ServerRoots, options: ArchiveOptions, role: Role = Role.OWN) -> None:
+        self.roots, self._options, self._root, self._role = roots, options, roots.wal_root, role
         self.is_gated, self.may_go_on = options.hands_over, not Standing.read(self._root).origin
         self.taken_count = 0
         self._members: dict[TurnMember, None] = {}
@@ -95,7 +95,8 @@ class Turn(TurnPort):
         with access.opened(self.repository, None):
             for may_convert in to_write, False:
                 with open_catalog(self.repository, is_recent=True) as catalog:
-                    directory = Directory(self.roots, self._options.service, is_named=self._options.is_named)
+                    directory = Directory(self.roots, self._options.service, is_named=self._options.is_named,
+                                          role=self._role)
                     service = directory.service_in(catalog)
                     self._seat = service.seat
                     if not may_convert or service.turns.last:
@@ -117,6 +118,10 @@ class Turn(TurnPort):
             with self.locked():
                 self.take()
                 open_gate()
+        except DirectoryOutdated as refusal:
+            if self._options.hands_over or Standing.read(self._root).origin:
+                refusal.advice = "close it and open it again, which catches up"
+            raise
         except UNREACHABLE as error:
             if not self.may_go_on or isinstance(error, WaitTimeout):
                 raise
@@ -149,7 +154,7 @@ class Turn(TurnPort):
 
     def take_for_backup(self, *, is_archiving: bool) -> str:
         """A backup counts as a write, because it may have more than the archive. Raises as admit()."""
-        is_changed = is_archiving or Standing.read(self._root).origin
+        is_changed = self._role is Role.OWN and (is_archiving or Standing.read(self._root).origin)
         with self.locked() if is_changed else contextlib.nullcontext():
             return self.take(is_archiving=is_archiving, backs_up=False)
 
@@ -179,7 +184,8 @@ class Turn(TurnPort):
                     former.begin_generation(branch, [service.current] if current and service.current else [])
                 if not is_anonymous:
                     self._drop_claims(service, branch)
-                    standing = directory.standing.after_turn(taken.last, branch, self._root)
+                    standing = directory.standing.after_turn(taken.last, branch, self._root,
+                                                             former.branches_before(branch))
                     is_own_name = service.name == self._options.service and not self._options.is_named
                     standing._replace(name=standing.name if is_own_name else service.name).write(self._root)
                 is_due = backs_up and self._is_backup_due(before, service, branch)
@@ -227,13 +233,21 @@ class Turn(TurnPort):
                         return directory.branch_in(service), None
             elif self.may_archive():
                 return Standing.read(self._root).branch, None
-            if Standing.read(self._root).is_new_branch or not has_unarchived_writes(log):
+            if not has_unarchived_writes(log) or self._is_mere_restore():
                 return None, None
             with self.locked():
                 return self.take(), None
         except InvalidArgument as refusal:
             self._bar()
             return self._step_aside() if has_unarchived_writes(log) else None, refusal
+
+    def _is_mere_restore(self) -> bool:
+        """Return whether its writes are those of its original, whose place it takes only with a write of its own."""
+        if not (standing := Standing.read(self._root)).origin:
+            return False
+        with self.looking() as (directory, service):
+            is_at_home = service.holder is not None and service.holder.path == directory.path
+        return standing.is_new_branch or bool(standing.seen) or not (standing.takes_over or is_at_home)
 
     def may_archive(self) -> bool:
         if self._seat is None:
@@ -255,7 +269,8 @@ class Turn(TurnPort):
             if standing.branch in ("", current and current.directory_id):
                 if directory.is_stored_in(service):
                     return None
-                (standing := standing._replace(branch=new_branch(), origin="")).write(self._root)
+                standing = standing._replace(branch=new_branch(), origin="", earlier_branches=())
+                standing.write(self._root)
                 self._back_up_in_background(standing.branch)
         return standing.branch
 
