@@ -20,6 +20,7 @@ KINDS = ("stop first", "overlap", "overlap with writes", "fail", "fail after a w
 
 @pytest.fixture
 def url(tmp_path, monkeypatch):
+    pytest.importorskip("fastapi")
     (tmp_path / "minio").mkdir()
     with minio(tmp_path / "minio") as port:
         FileSystem.from_uri(s3_address(port, "bucket") + "&allow_bucket_creation=true")[0].create_dir("bucket")

@@ -13,7 +13,7 @@ from pathlib import Path
 from kudu_storage.common.shell import command
 from kudu_storage.errors import DirectoryOutdated
 from kudu_storage.fs.files.layout import segment_name
-from kudu_storage.fs.files.presence import is_dir
+from kudu_storage.fs.files.presence import exists, is_dir
 from kudu_storage.fs.files.server_keys import find_key
 from kudu_storage.fs.roots import ServerRoots
 from kudu_storage.recovery.repository.catalog import Catalog
@@ -197,16 +197,32 @@ def _reaches(log: Path, last: Branch, *, is_holder: bool) -> bool:
         if any(cut.has_removed(archived.writer_id, last.last_index) for cut in read_truncations(str(log))):
             return True
         with contextlib.suppress(*UNREADABLE), open_segment(log / segment_name(last.last)) as segment:
-            return Outline.of(segment)[:4] == archived[:4] or (is_holder and not archived.is_closed)
-        with contextlib.suppress(*UNREADABLE), open_segment(log / segment_name(last.last + 1)) as segment:
-            own = Outline.of(segment)       # It was restored from a backup that begins there.
-            if own.writer and archived.writer_id in (own.writer.id, own.writer.previous_id) \
-                    and own.first_index in (0, last.last_index + 1):
+            if Outline.of(segment)[:4] == archived[:4] or (is_holder and not archived.is_closed):
                 return True
+        if _begins_after(log, last, archived) or (is_holder and _has_operations(log, last)):
+            return True
     files = list_segments(log)
     record = read_record(log)       # The archiver may have gone on, and log GC with it.
     return (record is not None and record.timeline == last.name and record.sequence >= last.last) \
         or (is_holder and bool(files) and (archived is None or (files[0].sequence or 0) > last.last))
+
+
+def _begins_after(log: Path, last: Branch, archived: Outline) -> bool:
+    """Return whether a log's first segment follows the archived one, as after a restore of a later backup."""
+    with contextlib.suppress(*UNREADABLE), open_segment(log / segment_name(last.last + 1)) as segment:
+        own = Outline.of(segment)
+        return not exists(log / segment_name(last.last)) and own.first_index in (0, last.last_index + 1) \
+            and own.writer is not None and archived.writer_id in (own.writer.id, own.writer.previous_id)
+    return False
+
+
+def _has_operations(log: Path, last: Branch) -> bool:
+    """Return whether a log has had the last archived operation, although a Kudu server has rewritten its segments."""
+    paths = [file.path for file in list_segments(log)]
+    with contextlib.suppress(*UNREADABLE):
+        return bool(paths) and ((first_entries(paths[0]).min_replicate_index or 0) > last.last_index
+                                or _has_same(last, paths, last.last_index))
+    return False
 
 
 def _has_earlier_positions(log: Path, last: Branch) -> bool:

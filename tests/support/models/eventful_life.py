@@ -14,12 +14,13 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
 
+import pytest
 from support.files.encryption import forget_keys
 from support.models.recovery_model import Life, rows_in
 
 from kudu_storage import Log, archive, backup_directory, rebuild
 from kudu_storage.common.hybrid_time import from_micros
-from kudu_storage.errors import CorruptionError, InvalidArgument
+from kudu_storage.errors import CorruptionError, DirectoryOutdated, InvalidArgument
 
 
 class State(NamedTuple):
@@ -109,8 +110,7 @@ class EventfulLife(abc.ABC):
                 backup.log.gc()
 
     def drill(self) -> None:
-        path = self.root / "drill"
-        shutil.rmtree(path, ignore_errors=True)
+        path = self.root / f"drill-{len(self.events)}"
         with self.open(shutil.copytree(self.random.choice([self.live, *self.backups[-2:]]), path)) as store:
             log = getattr(store, "log", store)
             for _ in range(self.random.randrange(4)):
@@ -123,7 +123,8 @@ class EventfulLife(abc.ABC):
                 log.flush_archive()
                 log.gc()
         if self.random.random() < 0.3:
-            archive.backup(path, self.archive, name="service", key=self.key)
+            with pytest.raises(DirectoryOutdated):
+                archive.backup(path, self.archive, name="service", key=self.key)
         self.has_fork = True
 
     def choose(self) -> None:
