@@ -247,7 +247,7 @@ class Turn(TurnPort):
             return False
         with self.looking() as (directory, service):
             is_at_home = service.holder is not None and service.holder.path == directory.path
-        return standing.is_new_branch or bool(standing.seen) or not (standing.takes_over or is_at_home)
+            return standing.is_new_branch or not (standing.takes_over or is_at_home) or directory.is_stored_in(service)
 
     def may_archive(self) -> bool:
         if self._seat is None:

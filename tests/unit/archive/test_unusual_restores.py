@@ -52,6 +52,15 @@ def test_a_start_that_begins_a_branch_gives_up_no_later_write():
     assert new.restored() == [2, 3]
 
 
+def test_a_start_archives_what_was_written_to_it_without_the_option(service):
+    service.write(1, **LASTING)
+    service.lose()
+    service.write(**LASTING)
+    service.write(2, archive=None)
+    service.write(**LASTING)
+    assert service.restored() == [1, 2]
+
+
 def test_catching_up_deletes_no_other_file(service):
     service.write(1, **NAMED)
     service.at("other").write(2, **NAMED)
