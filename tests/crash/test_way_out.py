@@ -29,7 +29,7 @@ from support.files.way_out import (
 from support.wal.stored_faults import FAULTS, batches_of, overwrite
 
 from kudu_storage import Tablet, archive, repair
-from kudu_storage.errors import CorruptionError, DiskError, MissingKey, NoSuchBlock, RowError
+from kudu_storage.errors import CorruptionError, DirectoryOutdated, DiskError, MissingKey, NoSuchBlock, RowError
 from kudu_storage.fs.block_references import live_references
 from kudu_storage.fs.blocks import open_block_manager
 from kudu_storage.fs.files import kinds
@@ -89,6 +89,16 @@ def copy(source: Path, target: Path) -> None:
         copy_sparse(source, target)
 
 
+def follow_refusal(store: Store) -> None:
+    """Run the command with which a directory that its archive refuses becomes the service."""
+    with pytest.raises(DirectoryOutdated) as refused:
+        store.open()
+    if "removed all files" in str(refused.value):
+        shutil.rmtree(store.path)
+    done = store.run(*shlex.split(re.findall("`kudu-storage (.*?)`", str(refused.value))[-1]))
+    assert done.returncode == 0, done
+
+
 def remove(path: Path, _: Path) -> None:
     shutil.rmtree(path) if path.is_dir() else path.unlink()
 
@@ -117,12 +127,18 @@ def test_each_slip_with_the_directory_has_a_way_out(tmp_path, options) -> None:
 
     store.reset()
     with_star(store.path, store.path, remove)
-    assert store.content() == {}
+    if store.configuration == "archived":
+        follow_refusal(store)
+        assert store.go_on() == "works"
+    else:
+        assert store.content() == {}
 
     store.reset()       # A backup is put back, which is to lose the later writes.
     with_star(store.path, store.path, remove)
     with_star(store.backup, store.path, copy)
     store.acknowledged, latest = store.former, store.acknowledged
+    if store.configuration == "archived" and not store.is_log:      # A log's hidden files lead to a repair.
+        follow_refusal(store)
     assert store.go_on() in ("works", "repaired")
     store.acknowledged = latest
 

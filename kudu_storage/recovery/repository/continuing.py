@@ -12,6 +12,7 @@ from pathlib import Path
 
 from kudu_storage.common.shell import command
 from kudu_storage.errors import DirectoryOutdated
+from kudu_storage.fs.file_system import contents
 from kudu_storage.fs.files.layout import segment_name
 from kudu_storage.fs.files.presence import exists, is_dir
 from kudu_storage.fs.files.server_keys import find_key
@@ -148,8 +149,10 @@ class Directory:
                     f"{backing_up('--name', name, '--take-over')} makes it the service, and gives up what it lacks",
                     "an encrypted directory needs --encryption_key_file for these" * self._is_encrypted()]
         else:
+            restoring = command("archive", "restore", place, name, self.root, "--take-over")
             ways = [advice, "for another service, an archive_name of its own",
-                    f"{command('archive', 'restore', place, name, self.root, '--take-over')} restores that one here"]
+                    f"{restoring} restores that one here" + ", once you have removed all files, also the hidden ones"
+                    * bool(contents(self.root))]
         return DirectoryOutdated(detail, path=str(self.root), advice="; ".join(filter(None, ways)))
 
     def _is_encrypted(self) -> bool:
