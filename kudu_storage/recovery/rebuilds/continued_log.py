@@ -11,7 +11,8 @@ from typing import NamedTuple
 
 from kudu_storage._native.base import Disk
 from kudu_storage.common.opid import OpId
-from kudu_storage.errors import CorruptionError, MissingKey, Unsupported
+from kudu_storage.common.protos import pb
+from kudu_storage.errors import CorruptionError, MissingKey, Unsupported, ViewOutdated
 from kudu_storage.fs.files.replacement import replacing
 from kudu_storage.tablet.bootstrap.log.operation_types import NO_OP, WRITE_OP
 from kudu_storage.tablet.bootstrap.recovered_rows import RecoveredRows
@@ -21,7 +22,7 @@ from kudu_storage.wal.consumer_positions import consumer_path
 from kudu_storage.wal.log.opening import open_log
 from kudu_storage.wal.log_inspection import first_entries
 from kudu_storage.wal.number_file import NumberFile
-from kudu_storage.wal.reader import Segment, SegmentFile, open_segment
+from kudu_storage.wal.reader import Segment, SegmentFile, list_segments, open_segment
 from kudu_storage.wal.segment_rewrite import rewrite_segment
 
 
@@ -40,7 +41,8 @@ class ContinuedLog(NamedTuple):
 
     def write(self, directory: Path, tablet_id: str, rows: RecoveredRows, disk: Disk) -> OpId:
         """Durably write the segments that the rows, the consumers and the archive need, and return its end."""
-        needed = min([rows.applied.index if rows.applied else 0, *self.positions.values()])
+        applied = rows.applied.index if rows.applied else 0
+        needed = min([applied, *self.positions.values()])
         for file in reversed(self.segments):
             with open_segment(file.path) as segment:
                 copy_segment(segment, str(directory), disk)
@@ -50,7 +52,22 @@ class ContinuedLog(NamedTuple):
         for name, position in self.positions.items():
             NumberFile(consumer_path(str(directory), name)).write(position, disk)
         with open_log(directory, tablet_id=tablet_id, disk=disk) as log:
-            return log.last
+            last = log.last
+        # An opening would take such an operation for flushed, and leave it out.
+        if last.index > applied and _has_commit_after(directory, applied):
+            raise ViewOutdated("the original has committed more since it was replayed", path=self.segments[-1].path)
+        return last
+
+
+def _has_commit_after(directory: Path, index: int) -> bool:
+    for file in reversed(list_segments(directory)):
+        with open_segment(file.path) as segment:
+            batches = (pb.LogEntryBatchPB.FromString(batch) for chunk in segment.scan() for batch in chunk)
+            if any(entry.commit.commited_op_id.index > index for batch in batches for entry in batch.entry):
+                return True
+        if 0 < (first_entries(file.path).min_replicate_index or 0) <= index:
+            break
+    return False
 
 
 def can_be_continued(rows: RecoveredRows) -> bool:

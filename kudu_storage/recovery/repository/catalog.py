@@ -95,6 +95,8 @@ class Catalog:
         assert service.holder is not None
         holder, sources = service.holder, dict[str, Source]()
         service.homes += [service.seat.parent / path.name for path in entries(service.seat / NAMES)]
+        if service.home not in service.homes:       # The file that names it is lost.
+            service.homes.append(service.home)
         service.generations = read_generations(service.seat)
         current = next((one.directory_id for one in reversed(service.generations.values())), None)
 

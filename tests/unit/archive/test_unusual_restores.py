@@ -10,6 +10,7 @@ from kudu_storage import archive
 from kudu_storage.errors import DirectoryOutdated
 from kudu_storage.fs.block_references import live_references
 from kudu_storage.fs.superblock import read_superblock
+from kudu_storage.recovery.rebuilds.continued_log import ContinuedLog
 
 LASTING = {"restore_if_missing": True}
 NAMED = {**LASTING, "archive_name": "shop"}
@@ -108,6 +109,22 @@ def test_a_running_table_can_be_restored_right_after_a_write():
         for number in range(1, 4):
             service.add(table, number)
             assert service.restored(surviving=True) == [*range(number + 1)]
+
+
+def test_a_restore_has_no_hole_if_the_running_table_writes_after_the_replay(monkeypatch):
+    def write_first(self, *arguments, real=ContinuedLog.write):
+        table.delete(1)
+        table.now()
+        table.log.flush()
+        service.add(table, 3)
+        return real(self, *arguments)
+
+    (service := Service("tablet")).days(1)
+    with service.open() as table:
+        service.add(table, 2)
+        table.flush()
+        monkeypatch.setattr(ContinuedLog, "write", write_first)
+        assert service.restored(surviving=True) in ([1, 2], [2], [2, 3])
 
 
 def test_a_new_table_outlasts_its_container_without_a_row():
