@@ -1,6 +1,7 @@
 """A plugin of pytest: the full tier runs in several processes (pytest-xdist), all tests of a file in one of them.
 
 Named files and small directories run without workers, and so does a run with `-n 0`, `-s` or `--pdb`.
+The full tier takes long, so it names each test that fails at once.
 """
 import gc
 import os
@@ -27,6 +28,12 @@ def pytest_cmdline_main(config: pytest.Config) -> Generator[None, object, object
             # All workers must collect the same tests in the same order, also where parameters come from a set.
             os.environ.setdefault("PYTHONHASHSEED", "0")
     return (yield)
+
+
+def pytest_report_teststatus(report: pytest.TestReport, config: pytest.Config) -> tuple[str, str, str] | None:
+    if report.failed and report.when == "call" and config.option.full and config.get_verbosity() <= 0:
+        return "failed", f"\nFAILED {report.nodeid}\n", "FAILED"
+    return None
 
 
 def _is_worth_workers(config: pytest.Config) -> bool:
