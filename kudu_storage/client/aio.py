@@ -55,6 +55,7 @@ from kudu_storage.table.row_changes import RowChange
 from kudu_storage.table.row_writes import Outcomes, RowRequest
 from kudu_storage.table.write_queue import WriteQueue
 lazy from kudu_storage.client.change_stream import AsyncChangeStream
+lazy from kudu_storage.schema.frames import unrecorded_in_frame
 lazy from kudu_storage.table.predicates import Predicates
 
 _closing: set[asyncio.Task[None]] = set()
@@ -301,8 +302,11 @@ class Table(ConnectedTable, AsyncTableMethods[Scanner]):
         return self._queue
 
     async def _write_arrow(self, data: Any, op: str, timeout: Duration | None, error_limit: int) -> WriteReport:
-        return await write_stream(self.client.cluster, self.info, data, op, self._queue,
-                                  timeout_s=required_timeout(timeout, "a write"), error_limit=error_limit)
+        cluster, timeout_s = self.client.cluster, required_timeout(timeout, "a write")
+        if classes := unrecorded_in_frame(data, op, self.info.client_schema):
+            await self._add_enum_records(cluster, classes, timeout_s)
+        return await write_stream(cluster, self.info, data, op, self._queue, timeout_s=timeout_s,
+                                  error_limit=error_limit)
 
     def _scan_keys(self, change: RowChange, timeout: Duration | None) -> Batches[ColumnBlock]:
         return self.scan(change.predicates, change.read.names)._for_change(timeout)._batches(lambda block: block)

@@ -63,6 +63,7 @@ lazy from kudu_storage.client.change_stream import TableChangeStream
 lazy from kudu_storage.client.dry_run import destination_of
 lazy from kudu_storage.client.scan_source import TableSource
 lazy from kudu_storage.client.sql_ddl import run_ddl
+lazy from kudu_storage.schema.frames import unrecorded_in_frame
 lazy from kudu_storage.table.changes.iterator import ChangeStream
 lazy from kudu_storage.table.predicates import Predicates
 lazy from kudu_storage.table.sql.connection import Database, SqlConnection
@@ -372,6 +373,8 @@ class Table(BlockingOpenTable, BlockingTable[Scanner, WriteOperation], Scannable
         return outcomes_of(self.info, operations, self.client._run_direct(call))
 
     def _write_arrow(self, data: Any, op: str, timeout: Duration | None, error_limit: int) -> WriteReport:
+        if classes := unrecorded_in_frame(data, op, self.info.client_schema):
+            self._record_enums(classes, timeout)
         return write_frame(self.client, self.info, data, op, timeout_s=required_timeout(timeout, "a write"),
                            error_limit=error_limit)
 

@@ -1,5 +1,6 @@
 """Single-row write operations, as in kudu-python. Pure."""
 from collections.abc import Mapping
+from enum import Enum
 from typing import Any, ClassVar, Final
 
 from kudu_storage.client.open_table import ConnectedTable
@@ -27,6 +28,8 @@ class WriteOperation:
 
     def __setitem__(self, key: str | int, value: Any) -> None:
         self.row[key] = value
+        if isinstance(value, Enum):
+            self._unrecorded += unrecorded_classes({key: value}, self.op, self.row.schema)
         self._changes = None
 
     def __repr__(self) -> str:

@@ -261,6 +261,9 @@ class Session:
         if op._changes is not None and op._changes.is_needless:
             op.is_applied = True
             return
+        if op._unrecorded:
+            client = self._client
+            client.run(op.table._add_enum_records(client.cluster, op._unrecorded, client._admin_timeout_s))
         if self._mode == "sync":
             self._apply_now(op)
             return

@@ -76,6 +76,7 @@ lazy from kudu_storage.embedded.scan_source import TabletCatalog, TabletSource
 lazy from kudu_storage.embedded.shared.backend import SharedTabletBackend, open_shared
 lazy from kudu_storage.recovery.backup.file_system import back_up_tablets
 lazy from kudu_storage.recovery.repository.opening import open_archived
+lazy from kudu_storage.schema.frames import unrecorded_in_frame
 lazy from kudu_storage.table.changes.iterator import ChangeStream
 lazy from kudu_storage.table.evolution import Alterations, alterations_to_open, for_a_new_table
 lazy from kudu_storage.table.missing_columns import Columns, missing_columns
@@ -497,9 +498,8 @@ class Tablet(BlockingTable["Scanner", WriteOperation], Scannable):
         session = Session(
             backend.writer(), backend, flush_mode=flush_mode, timeout=seconds(timeout), buffer_size=buffer_size,
             error_limit=bounded(error_limit, "the number of errors to keep"),
-            flush_interval=seconds(flush_interval, "an interval") or 0.0, _table=backend.identity)
-        session._record_enums = partial(        # type: ignore[method-assign]
-            record_enums, weakref.proxy(backend), timeout=timeout)
+            flush_interval=seconds(flush_interval, "an interval") or 0.0, _table=backend.identity,
+            _record=partial(record_enums, weakref.proxy(backend)))
         return backend.keeping(session) if backend.can_change_owner else session    # A local leader stays open anyway.
 
     def transaction(self, *, timeout: Duration | None = None) -> Transaction:
@@ -580,7 +580,10 @@ class Tablet(BlockingTable["Scanner", WriteOperation], Scannable):
                      **hooks: Callable[..., bool]) -> WriteReport:
         if self._writable is None:
             raise self._refusal("a write")
-        return self._writable.write_arrow(data, text(op, "op", '"upsert", "insert" and the like'), seconds(timeout),
+        op = text(op, "op", '"upsert", "insert" and the like')
+        if classes := unrecorded_in_frame(data, op, self._backend.known_schema):
+            self._record_enums(classes, timeout)
+        return self._writable.write_arrow(data, op, seconds(timeout),
                                           bounded(error_limit, "the number of errors to keep"), **hooks)
 
     def _change(self, op: RowOp, where: Predicates, values: Mapping[str, Any] | None, timeout: Duration | None,

@@ -18,6 +18,7 @@ lazy import pyarrow
 from kudu_storage.errors import InvalidArgument, KuduStorageError, WrongType
 from kudu_storage.schema.cell_rules import storable_value
 from kudu_storage.schema.plain_values import is_local_time_utc, is_nan
+from kudu_storage.schema.records import unrecorded_members
 from kudu_storage.schema.schema import ColumnSchema, Schema
 
 _ADVICE: Final = "a pyarrow, polars, pandas or DuckDB table or frame, or anything else with __arrow_c_stream__"
@@ -77,6 +78,22 @@ def source_of(data: Any, schema: Schema) -> Any:
         except UnicodeError as error:
             raise _unreadable(data, error) from error
     return data
+
+
+def unrecorded_in_frame(data: Any, op: object, schema: Schema) -> tuple[type, ...]:
+    """Like unrecorded_classes(), for the members of enums that a frame keeps as Python's objects."""
+    columns: list[tuple[str, Any]] = []
+    if (library := _library_of(data.__class__)) == "pandas":
+        index = data.index
+        parts = [*data.items(), *zip(index.names, getattr(index, "levels", [index]), strict=True)]
+        columns = [(name, values.tolist()) for name, part in parts
+                   if (values := getattr(part.dtype, "categories", part)).dtype.type is sys.modules["numpy"].object_]
+    elif library == "polars":
+        columns = [(name, data[name].to_list()) for name, kind in data.schema.items()
+                   if kind == sys.modules["polars"].Object]
+    classes = unrecorded_members(((name, value) for name, values in columns if isinstance(name, str)
+                                  for value in dict(zip(map(type, values), values, strict=True)).values()), schema)
+    return () if op in ("delete", "delete_ignore") else classes
 
 
 @lru_cache(maxsize=64)

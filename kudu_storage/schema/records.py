@@ -62,15 +62,21 @@ def prepared(record: Any, kind: RowOp, schema: ColumnList, table: Hashable, expe
 
 def unrecorded_classes(record: Any, kind: RowOp, schema: ColumnList) -> tuple[type, ...]:
     """Return the classes of whose enums the table must record members before this write. Raises InvalidArgument."""
-    classes: list[type] = []
     if type(record) not in (dict, tuple, list) and (is_object(record) or hasattr(type(record), "_field_defaults")):
-        classes = [type(record)]
-    elif isinstance(record, dict | frozendict | tuple | list) and not _SCALARS.issuperset(
+        classes = () if object_rows.is_recorded(type(record), schema) else (type(record),)
+        return () if kind.is_delete else classes
+    if isinstance(record, dict | frozendict | tuple | list) and not _SCALARS.issuperset(
             map(type, record if isinstance(record, tuple | list) else record.values())):
-        classes = [enum_members.holder_of(type(value), column) for column, value in _cells_of(record, schema)
-                   if isinstance(value, Enum)]
-    return tuple(cls for cls in classes if not object_rows.is_recorded(cls, schema) and not kind.is_delete) \
-        if classes else ()
+        holders = unrecorded_members(_cells_of(record, schema), schema)
+        return () if kind.is_delete else holders
+    return ()
+
+
+def unrecorded_members(cells: Iterable[tuple[str, Any]], schema: ColumnList) -> tuple[type, ...]:
+    """Like unrecorded_classes(), for values with the names of their columns."""
+    holders = dict.fromkeys(enum_members.holder_of(type(value), column) for column, value in cells
+                            if isinstance(value, Enum))
+    return tuple(cls for cls in holders if not object_rows.is_recorded(cls, schema))
 
 
 def _cells_of(record: Mapping[Any, Any] | Sequence[Any], schema: ColumnList) -> Iterable[tuple[str, Any]]:

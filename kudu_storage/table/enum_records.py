@@ -1,8 +1,9 @@
 """What a table must record before it stores the member of an enum whose class has not opened it. Pure.
 
-- No object, dict or tuple is written before its table records the members of its enums (schema/enum_members.py).
+- No member is written before its table records the members of its enum (schema/enum_members.py).
 - An operation names the class that lacks a record, and the table is altered before its request is sent. For a session,
-  that happens when the operation is created. A transaction cannot alter its table, and refuses it.
+  that happens when the operation is created, or for a cell that is set later, when it is applied.
+- A transaction cannot alter its table, and refuses it.
 """
 from collections.abc import Sequence
 

@@ -3,6 +3,7 @@ import contextlib
 import copy
 import datetime
 from collections.abc import Hashable, Mapping, Sequence
+from enum import Enum
 from functools import lru_cache
 from typing import Any, Final, Literal
 
@@ -73,8 +74,10 @@ class WriteOperation:
         return self._schema
 
     def __setitem__(self, column: str | int, value: Any) -> None:
-        self.values[self._position(column)] = value
-        self._changes = None
+        position = self._position(column)
+        if isinstance(value, Enum):
+            self._unrecorded += unrecorded_classes({position: value}, RowOp(self.kind), self._schema)
+        self.values[position], self._changes = value, None
 
     def __getitem__(self, column: str | int) -> Any:
         value = self.values[self._position(column)]

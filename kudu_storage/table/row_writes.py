@@ -66,6 +66,7 @@ class NewOperations[Operation: AnyOperation]:
     def _storing(self, kind: RowOp, record: Record, expect: Mapping[str, Any] | None = None) -> Operation:
         if (operation := self._new_operation(kind, record, expect))._unrecorded:
             self._record_enums(operation._unrecorded)
+            operation._unrecorded = ()
         return operation
 
     def new_insert(self, record: Record = None) -> Operation:

@@ -12,6 +12,7 @@ from typing import Any, Final
 
 from kudu_storage.common.process.extras import import_pyarrow
 from kudu_storage.schema.arrow_types import STORED_TYPE
+from kudu_storage.schema.records import unrecorded_members
 from kudu_storage.schema.rules import AUTO_INCREMENTING_NAME
 from kudu_storage.schema.schema import ColumnSchema, Schema
 from kudu_storage.table.sql.checked_writes import CheckedQuery, CheckedWrites, free_places
@@ -59,6 +60,9 @@ class RowWriter:
     def write(self, parsed: Insert | Change, values: Mapping[str, object]) -> int:
         target = self._catalog.open_for_writing(parsed.table)
         query = row_query(parsed, self._schema(target))
+        given = ((column, values[name]) for column, name in query.placeholders)
+        if (classes := unrecorded_members(given, target.source.schema)) and not self._connection._writing.dry_run:
+            target.table._record_enums(classes)
         if parsed.operation in ("insert", "insert_ignore"):
             evaluation = Evaluation(target.source, self._connection._as_read)
             with self._rows(parsed, target, query, values, evaluation) as rows:

@@ -24,7 +24,7 @@ Threads may share a session.
 import contextlib
 import weakref
 from collections import deque
-from collections.abc import Callable, Hashable, Iterator, Mapping
+from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
@@ -123,8 +123,9 @@ class Session(NewOperations[WriteOperation]):
 
     def __init__(self, leader: AnyLeader, reads: TabletReads, *, flush_mode: str = "manual",
                  timeout: float | None = None, buffer_size: int | str = 64 * MIB, error_limit: int = 1000,
-                 flush_interval: float = 1.0, _table: Hashable = None) -> None:
-        self._leader, self._reads, self._table = leader, weakref.ref(reads), _table
+                 flush_interval: float = 1.0, _table: Hashable = None,
+                 _record: Callable[[Sequence[type], float | None], None]) -> None:
+        self._leader, self._reads, self._table, self._record = leader, weakref.ref(reads), _table, _record
         self._used_at = 0                               # the hybrid time of its failure, or of its last completed batch
         self._earlier: list[RowBatch] | None = None     # what other sessions held at its failure; None without one
         self._lock = StepLock("a session method")
@@ -152,6 +153,9 @@ class Session(NewOperations[WriteOperation]):
 
     def _new_operation(self, kind: RowOp, record: Record, expect: Mapping[str, Any] | None = None) -> WriteOperation:
         return WriteOperation(kind, self._leader.rows.schema, record, expect, self._table)
+
+    def _record_enums(self, classes: Sequence[type], timeout: Duration | None = None) -> None:
+        self._record(classes, self._timeout)
 
     @property
     def flush_mode(self) -> FlushMode:
@@ -190,6 +194,9 @@ class Session(NewOperations[WriteOperation]):
             RowErrors: In sync mode, the row was rejected.
         """
         self._require_open()
+        schema = schema_of(operation)
+        if operation._unrecorded:
+            self._record_enums(operation._unrecorded)
         if self._mode == "sync":
             self._apply_now(operation)
             return
@@ -198,7 +205,6 @@ class Session(NewOperations[WriteOperation]):
             raise SessionFull(f"the session's buffer would hold {self._held_bytes + gathered.size_bytes} bytes of "
                               f"operations, but its limit is {self._buffer_bytes}",
                               advice="flush(), or a larger buffer_size")
-        schema = schema_of(operation)
         if operation._changes is None:
             while not gathered.add(schema, operation.kind, operation.values, operation._condition):
                 self._begin(schema)
@@ -213,7 +219,7 @@ class Session(NewOperations[WriteOperation]):
 
     def _apply_now(self, operation: WriteOperation) -> None:
         """Write an operation in a batch of its own, so that its error is raised here and not in another thread."""
-        batch, kinds, changes = self._leader.new_batch(schema_of(operation)), DetailedKinds(), operation._changes
+        batch, kinds, changes = self._leader.new_batch(operation.schema), DetailedKinds(), operation._changes
         kinds.changes, kinds.is_awaited = {} if changes is None else {0: changes}, True
         if changes is None or not operation._is_needless:
             batch.add(operation.kind, operation.values)

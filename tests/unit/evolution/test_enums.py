@@ -281,7 +281,16 @@ def by_a_statement(users, record):
     users.update_where(users["id"] == 1, {"role": record.role})
 
 
+def cell_by_cell(users, record, key="role"):
+    with users.new_session() as session:
+        operation = users.new_insert()
+        operation["id"], operation[key] = record.id, record.role
+        session.apply(operation)
+
+
 WRITES = {
+    "cell by cell": cell_by_cell,
+    "cell by position": lambda users, record: cell_by_cell(users, record, 1),
     "row": lambda users, record: users.insert(record),
     "list": lambda users, record: users.upsert_many([{"id": 1}, record]),
     "model": lambda users, record: users.insert(pydantic.create_model("User", id=int, role=Role)(**vars(record))),
@@ -326,6 +335,34 @@ def test_the_first_write_of_a_member_records_its_enum(place, write):
     users.insert(user(Longer)(3, Longer.OWNER))
     with pytest.raises(InvalidArgument, match="stores the member OWNER as 3"):
         place.open().get_object(release("ADMIN GUEST BOT OWNER"), 3)
+
+
+@pytest.mark.real_time
+@pytest.mark.parametrize("statement", ["UPSERT INTO {} VALUES (1, ?)", "UPDATE {} SET role = ?"])
+def test_a_parameter_of_sql_is_recorded_and_checked_like_a_cell(place, cluster_client, statement):
+    def run(member):
+        (cluster_client or users).sql(statement.format(f'"{users.name if cluster_client else users.table_name}"'),
+                                      params=[member], writable=True)
+
+    (users := place.open(create=PLAIN)).insert((1, 1))
+    run(role("ADMIN GUEST", enum.IntEnum).GUEST)
+    require_recorded(place.open())
+    with pytest.raises(InvalidArgument, match=SHIFT):
+        run(role(list(Shifted.__members__), enum.IntEnum).GUEST)
+    assert users.to_rows() == [(1, 2)]
+
+
+@pytest.mark.frames
+@pytest.mark.real_time
+@pytest.mark.parametrize("form", ["pandas", "category", "index", "polars"])
+def test_the_objects_of_a_frame_are_recorded(place, form):
+    pandas, polars = pytest.importorskip("pandas"), pytest.importorskip("polars")
+    frame = pandas.DataFrame({"id": [1], "role": [Role.GUEST]})
+    frames = {"pandas": frame, "category": frame.astype({"role": "category"}), "index": frame.set_index(["id", "role"]),
+              "polars": polars.DataFrame({"id": [1], "role": polars.Series([0]).map_elements(
+                  lambda _: Role.GUEST, polars.Object)})}
+    place.open(create=PLAIN).insert_arrow(frames[form])
+    require_recorded(place.open())
 
 
 @pytest.mark.parametrize("write", WRITES.values(), ids=WRITES)

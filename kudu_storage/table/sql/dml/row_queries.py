@@ -18,6 +18,7 @@ class RowQuery:
         key_count: So many of the first columns are keys that were read from the table, and need no conversion.
         cells: For VALUES, whose query returns one row: by column and by row, the place of each value in that row.
         read: The query ends with these columns of the changed row, in addition to `columns`.
+        placeholders: The names of each column and of a placeholder that is its whole value.
     """
 
     text: str
@@ -25,6 +26,7 @@ class RowQuery:
     key_count: int = 0
     cells: Sequence[Sequence[int]] | None = None
     read: Sequence[ColumnSchema] = ()
+    placeholders: Sequence[tuple[str, str]] = ()
 
 
 def row_query(statement: Insert | Change, schema: Schema) -> RowQuery:
@@ -69,7 +71,13 @@ def _of_change(change: Change, schema: Schema) -> RowQuery:
              f"WHERE ({change.condition})")
     if change.is_join:      # a row may have several matches, and an outer join may return none of the table's
         query = f"DISTINCT ON ({compared}) {query} AND {keys[0]} IS NOT NULL"
-    return RowQuery(f"{change.ctes} SELECT {query}", [*schema.key_columns, *changed], len(keys), read=read)
+    return RowQuery(f"{change.ctes} SELECT {query}", [*schema.key_columns, *changed], len(keys), read=read,
+                    placeholders=_placeholders([value for _, value in change.assignments], changed))
+
+
+def _placeholders(values: Sequence[Value], columns: Sequence[ColumnSchema], prefix: str = "") -> list[tuple[str, str]]:
+    return [(column.name, prefix + value.tokens[0].text) for value, column in zip(values, columns, strict=True)
+            if value is not None and value.kind == "placeholder" and len(value.tokens) == 1]
 
 
 def _returned_columns(change: Change, schema: Schema) -> list[ColumnSchema]:
@@ -107,7 +115,8 @@ def _of_values(insert: Insert, rows: Sequence[Sequence[Value]], columns: Sequenc
 
     cells = [[place_of(row[index], column, prefix) for prefix in insert.prefixes for row in rows]
              for index, column in enumerate(columns)]
-    return RowQuery(f"{insert.ctes} SELECT {', '.join(values)}", columns, cells=cells)
+    return RowQuery(f"{insert.ctes} SELECT {', '.join(values)}", columns, cells=cells, placeholders=[
+        pair for prefix in insert.prefixes for row in rows for pair in _placeholders(row, columns, prefix)])
 
 
 def _inserted(insert: Insert, schema: Schema, names: Sequence[str]) -> list[ColumnSchema]:
