@@ -758,9 +758,13 @@ class TableAlterer(SchemaAlterer):
         return self._tablet
 
 
-def unpickled(*arguments: Any) -> Tablet:
+def unpickled(roots: ServerRoots, directory: str, arguments: Options, *rest: Any) -> Tablet:
     """Open a shared tablet from its pickle."""
-    return Tablet(SharedTabletBackend(*arguments))
+    if isinstance(archive := arguments.get("archive"), ArchiveOptions):
+        arguments = {**arguments, "archive": archive.in_use_at(directory)}
+    elif archive is not None:       # Release 0.7.0 has pickled it.
+        _parse_archive(directory, arguments := dict(arguments), None)
+    return Tablet(SharedTabletBackend(roots, directory, dict(arguments), *rest))
 
 
 def column_of(schema: Schema, column: str | int) -> Column:

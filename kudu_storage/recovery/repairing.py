@@ -20,11 +20,14 @@ from kudu_storage.recovery.repair.api import RepairResult, run_repair
 from kudu_storage.recovery.repair.request import Request
 from kudu_storage.recovery.repository import access
 from kudu_storage.recovery.repository.access import AnyPath
+from kudu_storage.recovery.repository.catalog import open_catalog
+from kudu_storage.recovery.repository.continuing import Directory
 from kudu_storage.recovery.repository.restoring import restore
 from kudu_storage.recovery.repository.stored.files import Repository
 from kudu_storage.recovery.repository.stored.packs import PackedFile, Packs
 from kudu_storage.recovery.repository.stored.records import Record, read_records
 from kudu_storage.wal.fill.copies import Backups, LogFiles
+from kudu_storage.wal.fill.report import KnownEnds
 from kudu_storage.wal.options import check_types
 from kudu_storage.wal.tools.repair_steps import Keep
 
@@ -50,6 +53,17 @@ class StoredBackups(Backups):
                 found.append(LogFiles(f"backup {record.id} of {record.name!r}", segments,
                                       partial(_path_among, segments), tablet_id))
         return found
+
+    def archived_end(self, source: str, tablet_id: str, root: Path) -> KnownEnds | None:
+        with contextlib.suppress(CorruptionError, InvalidArgument, MissingKey), \
+                open_catalog(Repository(source), is_recent=True) as catalog:
+            directory = Directory(server_roots(root), root.absolute().name, is_named=False)
+            service = directory.service_in(catalog)
+            if directory.has_turn_in(service) and service.current and (log := service.current.logs.get(tablet_id)):
+                branch = log.current()[-1]
+                if (outline := branch.outline(branch.last)) and (last := branch.find(branch.last_index)):
+                    return KnownEnds(None, last.id, outline.writer_id, branch.last)
+        return None
 
     def directories(self, source: str, tablet_id: str, stack: contextlib.ExitStack) -> Iterator[Path]:
         if is_dir(Path(source, TABLET_META)):

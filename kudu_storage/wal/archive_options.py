@@ -1,12 +1,14 @@
 """Validates the options that begin with `archive`, and `restore_if_missing`. Contacts no store."""
 import os
-from dataclasses import dataclass, field, fields, replace
+from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
 from kudu_storage.common import arguments
 from kudu_storage.common.times import AGE_MAX_S, duration_seconds
 from kudu_storage.errors import InvalidArgument, WrongType
 from kudu_storage.fs.object_stores.paths import StoreAddress, address_of
+from kudu_storage.wal.options import LogOptions
+lazy from kudu_storage.common.process.sigterm import close_on_sigterm
 
 _TIMEOUT_ADVICE: Final = 'a number of seconds, a timedelta, text such as "60s" or "5min", or None for no bound'
 
@@ -33,10 +35,7 @@ class ArchiveOptions:
     is_named: bool = False
     hands_over: bool = False
 
-    def __setstate__(self, state: list[object]) -> None:
-        """The pickles that earlier releases have stored lack the last fields, which get their defaults."""
-        for position, one in enumerate(fields(self)):
-            object.__setattr__(self, one.name, state[position] if position < len(state) else one.default)
+    __setstate__ = LogOptions.__setstate__
 
     @classmethod
     def of(cls, archive: Any, timeout: object) -> ArchiveOptions:
@@ -57,6 +56,12 @@ class ArchiveOptions:
         own = os.path.basename(os.path.abspath(path)) or os.sep
         return replace(self, service=own if name is None else str(name), is_named=name is not None,
                        hands_over=hands_over)
+
+    def in_use_at(self, path: str | os.PathLike[str]) -> ArchiveOptions:
+        """Prepare a process for options that may come from a pickle. That of release 0.7.0 names no service."""
+        if self.hands_over:
+            close_on_sigterm()
+        return self if self.service else self.of_service(path, None, hands_over=False)
 
     def __str__(self) -> str:
         named = f", archive_name={self.service!r}" if self.is_named else ""

@@ -24,9 +24,10 @@ class Standing(NamedTuple):
         origin: The name from which it was restored, until it has taken a turn.
         is_new_branch: Whether that restore has left the branch of its original, as one of an earlier time does.
         takes_over: Whether it was told to replace that name's service.
-        path: Where it has taken its last turn.
+        path: Its own path at its last turn.
         seen: The state of the branch that it was restored from, if it may replace that branch only in this state.
         earlier_branches: The last ones that its branch has succeeded, which a further repository may still be on.
+        repository: Where it has taken its last turn. A log records that too, but may be lost.
     """
 
     name: str = ""
@@ -38,6 +39,7 @@ class Standing(NamedTuple):
     path: str = ""
     seen: str = ""
     earlier_branches: tuple[str, ...] = ()
+    repository: str = ""
 
     @classmethod
     def read(cls, root: Path) -> Standing:
@@ -51,9 +53,10 @@ class Standing(NamedTuple):
         """Return False for a copy at another path, which must ask the original for the turn."""
         return turn in self.turns and self.path == os.path.realpath(root)
 
-    def after_turn(self, turn: str, branch: str, root: Path, earlier_branches: tuple[str, ...]) -> Standing:
+    def after_turn(self, turn: str, branch: str, root: Path, earlier_branches: tuple[str, ...],
+                   repository: str) -> Standing:
         return Standing(self.name, branch, (*self.turns, turn)[-_TURNS_MAX:], path=os.path.realpath(root),
-                        earlier_branches=earlier_branches)
+                        earlier_branches=earlier_branches, repository=repository)
 
     def write(self, root: Path) -> None:
         """Raises OSError."""
@@ -62,6 +65,10 @@ class Standing(NamedTuple):
             give_away(fd, Permissions.of(root))
             disk.write(fd, encode_checked(self._asdict()), 0, path)
         disk.sync_dir(str(root))
+
+
+def new_branch() -> str:
+    return os.urandom(16).hex()
 
 
 def root_of_log(log_directory: str) -> Path:

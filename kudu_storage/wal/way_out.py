@@ -15,6 +15,7 @@ from kudu_storage.fs.roots import ServerRoots, single_root
 from kudu_storage.wal.manifest import WAY_OUT
 lazy from kudu_storage.fs.object_stores.paths import address_prefix
 lazy from kudu_storage.wal.archive_record import read_record
+lazy from kudu_storage.wal.standing import Standing, root_of_log
 
 LOST_ROWSET: Final = "the rows that cannot be read, unless the log or a backup has them"
 KEY_HINT: Final = "it asks for the file with the key, which --encryption_key_file also names"
@@ -43,6 +44,8 @@ def archives_of(roots: ServerRoots) -> list[str]:
         with contextlib.suppress(OSError):
             if (record := read_record(directory)) is not None and record.sequence:
                 found.append(record.location)
+    with contextlib.suppress(OSError):
+        found += filter(None, [Standing.read(root_of_log(str(roots.wal_root))).repository])
     return list(dict.fromkeys(found))
 
 

@@ -2,6 +2,7 @@
 import contextlib
 import itertools
 import os
+import pickle
 import shutil
 import signal
 import subprocess
@@ -353,3 +354,17 @@ def test_uvicorns_workers(service):
     ("uvicorn.workers.UvicornWorker application:asgi", "shared-tablet")])
 def test_gunicorn(service, workers, preload):
     assert stop_under_load(service, f"{GUNICORN} {workers} {preload}") == 0
+
+
+@pytest.mark.parametrize("kind", ["shared-log", "shared-tablet"])
+def test_a_worker_that_got_its_store_from_a_pickle_archives_it_too(service, kind):
+    cls, create = (Log, True) if "log" in kind else (Tablet, schema_of({"key": "string key"}))
+    with cls.open(service.directory / "disk/store", create=create, shared=True, archive=service.archive,
+                  archive_timeout=3600, restore_if_missing=True) as store:
+        pickled = pickle.dumps(store)
+    assert service.stop(f"""
+        import pickle
+        write(store := pickle.loads({pickled!r}))
+        ready()
+        time.sleep(600)
+    """) == KILLED

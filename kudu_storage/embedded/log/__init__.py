@@ -32,7 +32,6 @@ from kudu_storage.wal.options import (
 )
 from kudu_storage.wal.retention import RetentionPolicy
 from kudu_storage.wal.segment_header import OPAQUE_SCHEMA, schema_fields
-lazy from kudu_storage.common.process.sigterm import close_on_sigterm
 lazy from kudu_storage.recovery.repository.opening import open_archived
 lazy from kudu_storage.recovery.repository.turn import turn_of
 lazy from kudu_storage.wal.archive_options import ArchiveOptions
@@ -185,11 +184,7 @@ class SharedLog(Log):
     _backend: SharedBackend
 
     def __init__(self, path: str, opening: Opening, timeout_s: float | None = None) -> None:
-        archive = opening.options.archive
-        if archive is not None and not archive.service:     # Release 0.7.0 has pickled it.
-            archive = archive.of_service(path, None, hands_over=False)
-        if archive is not None and archive.hands_over:
-            close_on_sigterm()
+        archive = opening.options.archive and opening.options.archive.in_use_at(path)
         options = replace(opening.options, archive=archive, turn_of=self._turn_of)
         super().__init__(SharedBackend(path, replace(opening, options=options), timeout_s))
 

@@ -7,6 +7,7 @@
 """
 import contextlib
 import os
+from dataclasses import replace
 from functools import cached_property, partial
 from pathlib import Path
 from typing import Final
@@ -51,8 +52,9 @@ from kudu_storage.tablet.stores.superblock_extras import extras_of, store_histor
 from kudu_storage.wal.fill.plan import FillPlan
 from kudu_storage.wal.missing_log import has_segments
 from kudu_storage.wal.report import operations_text
+from kudu_storage.wal.standing import Standing, new_branch
 from kudu_storage.wal.tools.repair_steps import LogRepair, Remainder, Step
-from kudu_storage.wal.way_out import LOST_ROWSET, is_embedded
+from kudu_storage.wal.way_out import LOST_ROWSET, archives_of, is_embedded
 
 _CACHE_BYTES: Final = 16 * MIB
 _ORPHANS: Final = "; blocks that are no longer needed stay until `kudu-storage fs check --repair`"
@@ -114,7 +116,7 @@ class _TabletRepair:
             if self._superblock is None:
                 return [self._giving_up()]
             return [Step(f"{self._directory}: make the directory again", partial(make_directories, self._directory),
-                         [f"the writes of {self._name} that were not flushed"])]
+                         [self._unsaved_writes()])]
         data_dirs, is_alone = ",".join(map(str, self._roots.data_roots)), len(self._roots.tablets()) == 1
         self._log = log = LogRepair(self._directory, self._request.sources, self._sources, is_alone=is_alone,
                                     backups=self._request.backups,
@@ -124,6 +126,7 @@ class _TabletRepair:
             return [Step(f"{self._cmeta_path}: replace the file, which is lost", self._write_cmeta)]
         if not log.is_broken and has_segments(self._files.wal_dir):
             return log.small_steps()
+        unsaved = [self._unsaved_writes()] if not log.last_index and self._take_archived_end() else []
         first, end = self._needed()
         usable = [one for one in log.remainders()
                   if one.indexes and one.indexes.start <= first and one.indexes.stop >= end]
@@ -137,7 +140,19 @@ class _TabletRepair:
         if notes and kept.indexes.start > (log.first_index or 0):
             notes[0] = "which no row needs"
         return [step._replace(losses=[f"{loss} of {self._name}, {note}"
-                                      for loss, note in zip(step.losses, notes, strict=True)])]
+                                      for loss, note in zip(step.losses, notes, strict=True)] + unsaved)]
+
+    def _take_archived_end(self) -> bool:
+        for source in () if self._superblock is None or has_segments(self._files.wal_dir) else self._log.sources:
+            if ends := self._request.backups.archived_end(source, self._files.tablet_id, self._roots.wal_root):
+                self._log.take_ends(replace(ends, first_index=self._needed()[1] or 1))
+                return True
+        return False
+
+    def _unsaved_writes(self) -> str:
+        has_archive = self._request.sources or any(map(os.path.isdir, archives_of(self._roots)))
+        kept = "neither flushed nor archived" if has_archive else "not flushed"
+        return f"the writes of {self._name} that were {kept}"
 
     @cached_property
     def _plan(self) -> FillPlan:
@@ -189,6 +204,8 @@ class _TabletRepair:
             if self._cmeta is not None:
                 self._cmeta.message.current_term = first.term
                 write_consensus_metadata(self._cmeta_path, self._cmeta.message, disk=disk)
+            if (standing := Standing.read(root := self._roots.wal_root)).branch:     # It now continues no archive.
+                Standing(standing.name, new_branch(), repository=standing.repository).write(root)
             aside = emptying.run(disk)
             end_history(self._roots, superblock.tablet_id, disk)
             remove_tree(kinds.GENERATION.path(self._directory), disk)       # It may describe a later superblock.

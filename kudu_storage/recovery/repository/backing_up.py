@@ -10,13 +10,13 @@ from kudu_storage.fs.roots import server_roots
 from kudu_storage.recovery.backup.directory import require_source
 from kudu_storage.recovery.repository import access
 from kudu_storage.recovery.repository.access import AnyPath, Key
-from kudu_storage.recovery.repository.continuing import Role, new_branch
+from kudu_storage.recovery.repository.continuing import Role
 from kudu_storage.recovery.repository.listing import BackupInfo, backup_info
 from kudu_storage.recovery.repository.sources import permissions_for_home
 from kudu_storage.recovery.repository.storing import other_archives, require_repository, store_backup
 from kudu_storage.recovery.repository.turn import Turn
 from kudu_storage.wal.archive_options import ArchiveOptions
-from kudu_storage.wal.standing import Standing
+from kudu_storage.wal.standing import Standing, new_branch
 
 
 @dataclass(frozen=True, slots=True)

@@ -34,7 +34,7 @@ from kudu_storage.wal.find_operation import find_operation
 from kudu_storage.wal.lineage import read_truncations
 from kudu_storage.wal.log_inspection import first_entries
 from kudu_storage.wal.reader import list_segments, open_segment
-from kudu_storage.wal.standing import Standing
+from kudu_storage.wal.standing import Standing, new_branch
 
 
 class Role(enum.Enum):
@@ -43,10 +43,6 @@ class Role(enum.Enum):
     OWN = enum.auto()
     FURTHER = enum.auto()
     FURTHER_TAKEN_OVER = enum.auto()
-
-
-def new_branch() -> str:
-    return secrets.token_hex(16)
 
 
 class Directory:
@@ -165,7 +161,7 @@ class Directory:
         if any(own == source.directory_id or (not own and not self.timelines.isdisjoint(
                 branch.name for branch in source.branches)) for source in others) \
                 or (own not in ("", current.directory_id) and not service.turns.is_anonymous):
-            return f"the service has gone on in branch {current}"
+            return f"it is not on the service's branch {current}"
         newest = current.records[-1] if current.records else None
         wanted = {*(newest.ends if newest else ()), *current.later_logs(newest)} - {""}
         if wanted and wanted.isdisjoint(self.logs) and current.tablet_ids.isdisjoint(self.logs):

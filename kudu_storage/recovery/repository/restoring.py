@@ -40,7 +40,7 @@ from kudu_storage.recovery.rebuilds.rebuilding import Rebuilding, RebuildProgres
 from kudu_storage.recovery.repository import access
 from kudu_storage.recovery.repository.access import AnyPath, Key
 from kudu_storage.recovery.repository.catalog import Catalog, open_catalog
-from kudu_storage.recovery.repository.continuing import Directory, new_branch
+from kudu_storage.recovery.repository.continuing import Directory
 from kudu_storage.recovery.repository.restored_logs import RestoredLogs, RestoreOptions
 from kudu_storage.recovery.repository.services import Service
 from kudu_storage.recovery.repository.sources import Source
@@ -54,7 +54,7 @@ from kudu_storage.wal.archive.history.routes import Fit, route_of
 from kudu_storage.wal.archive_record import ArchiveRecord, write_record
 from kudu_storage.wal.manifest import MANIFEST_NAME, read_log_manifest
 from kudu_storage.wal.reader import is_segment_name
-from kudu_storage.wal.standing import Standing
+from kudu_storage.wal.standing import Standing, new_branch
 
 _ATTEMPTS: Final = 4
 

@@ -33,7 +33,7 @@ from kudu_storage.fs.object_stores.paths import Location, RemotePath
 from kudu_storage.fs.roots import ServerRoots, server_roots
 from kudu_storage.recovery.repository import access
 from kudu_storage.recovery.repository.catalog import open_catalog
-from kudu_storage.recovery.repository.continuing import Directory, Role, new_branch
+from kudu_storage.recovery.repository.continuing import Directory, Role
 from kudu_storage.recovery.repository.services import Service
 from kudu_storage.recovery.repository.sources import permissions_for_home
 from kudu_storage.recovery.repository.stored.files import TURNS, Repository, is_there, timeline_mark
@@ -44,7 +44,7 @@ from kudu_storage.wal.archive.stores import ObjectStore
 from kudu_storage.wal.archive.unarchived import has_unarchived_writes
 from kudu_storage.wal.archive_options import ArchiveOptions
 from kudu_storage.wal.archive_port import TurnMember, TurnPort
-from kudu_storage.wal.standing import Standing
+from kudu_storage.wal.standing import Standing, new_branch
 
 _log = get_logger(__name__)
 UNREACHABLE: Final = (OSError, NotFound)
@@ -185,7 +185,7 @@ class Turn(TurnPort):
                 if not is_anonymous:
                     self._drop_claims(service, branch)
                     standing = directory.standing.after_turn(taken.last, branch, self._root,
-                                                             former.branches_before(branch))
+                                                             former.branches_before(branch), self._options.name)
                     is_own_name = service.name == self._options.service and not self._options.is_named
                     standing._replace(name=standing.name if is_own_name else service.name).write(self._root)
                 is_due = backs_up and self._is_backup_due(before, service, branch)

@@ -14,6 +14,7 @@ from kudu_storage.fs.files.encryption import read_cipher
 from kudu_storage.fs.files.key_providers import KeyProvider
 from kudu_storage.fs.files.layout import is_tablet_id, tablet_id_by_path
 from kudu_storage.wal.archive.history.continuation import Archive
+from kudu_storage.wal.fill.report import KnownEnds
 from kudu_storage.wal.fill.runs import reopened
 from kudu_storage.wal.reader import MAGIC_AND_LENGTH_BYTES, Segment, list_segments, open_segment, read_footer
 from kudu_storage.wal.survey import is_all_zeros, is_same_tablet, usual_tablet_id
@@ -83,6 +84,10 @@ class Backups:
     def copies(self, source: str, tablet_id: bytes, stack: contextlib.ExitStack) -> list[LogFiles]:
         """Return a log's copies in a source's backups, the newest first. They can be read until `stack` is closed."""
         return []
+
+    def archived_end(self, source: str, tablet_id: str, root: Path) -> KnownEnds | None:
+        """Return how far a source has a tablet's log, if no other directory has archived it since this root."""
+        return None
 
     def directories(self, source: str, tablet_id: str, stack: contextlib.ExitStack) -> Iterator[Path]:
         """Yield the roots of a source's intact backups of a tablet, the newest first. They last as copies() do."""

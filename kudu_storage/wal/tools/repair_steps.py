@@ -120,6 +120,11 @@ class LogRepair:
         own = [file for file in self._files if file.left_out is None]
         self.first_index = self._ends.first_index or next((file.tally.min_replicate_index for file in own), None)
 
+    def take_ends(self, ends: KnownEnds) -> None:
+        """Let the sources fill a log of which nothing is left, not even its manifest."""
+        assert ends.last is not None
+        self._ends, self.first_index, (self.last_term, self.last_index) = ends, ends.first_index, ends.last
+
     def oldest_plan(self) -> FillPlan:
         plan = self._remainder(0, self._ends.first_index).plan
         assert plan is not None

@@ -1,13 +1,15 @@
 """A repair fills a log from the backups in a repository, and takes a tablet's blocks from them."""
 import os
+import shutil
 from pathlib import Path
 
 import pytest
 from support.commands import run_ours
+from support.models.backed_up_service import run_advised
 from support.wal.stored_faults import overwrite
 
 from kudu_storage import Log, Tablet, archive, repair, schema_of
-from kudu_storage.errors import NotFound
+from kudu_storage.errors import DirectoryOutdated, NotFound
 from kudu_storage.recovery.repository.stored.packs import Packs
 
 PAYLOADS = [os.urandom(2000) for _ in range(4)]
@@ -97,3 +99,59 @@ def test_a_tablets_blocks_come_from_a_backup(sources):
     assert repair("the shop", sources=sources).losses == ()
     with Tablet.open("the shop") as shop:
         assert len(shop.to_dicts()) == len(PAYLOADS)
+
+
+# -- a tablet whose whole log is lost ----------------------------------------------------------------------------------
+def deploy(path: str, *keys: int, flush: bool = False) -> list[int]:
+    with Tablet.open(path, create=SCHEMA, archive="safe", archive_name="shop", restore_if_missing=True) as shop:
+        for key in keys:
+            shop.insert((key, b"item"))
+            if flush:
+                shop.flush()
+        return sorted(row[0] for row in shop.to_rows())
+
+
+def lose_log(path: str) -> None:
+    shutil.rmtree(next(Path(path).glob("wals/*")))
+
+
+@pytest.mark.parametrize("sources", [[], ["safe"]], ids=["own", "named"])
+@pytest.mark.parametrize("deploy_count", [1, 3])
+def test_a_lost_log_comes_from_the_archive_and_goes_on_there(sources, deploy_count):
+    os.mkdir("safe")
+    for number in range(deploy_count):
+        shutil.rmtree("shop", ignore_errors=True)
+        deploy("shop", 2 * number, flush=True)
+        keys = deploy("shop", 2 * number + 1)
+    lose_log("shop")
+    assert "neither flushed nor archived" in repair("shop", sources=sources, accept_loss=True).losses[0]
+    assert deploy("shop", 10) == deploy("successor") == [*keys, 10]
+    assert not archive.check("safe")[0].problems
+
+
+def test_a_lost_log_does_not_take_the_commits_of_a_successor():
+    """They name the successor's stores. The repaired tablet then continues no archive, and says how it can."""
+    os.mkdir("safe")
+    deploy("shop", 1, flush=True)
+    deploy("successor", 2, 3, flush=True)
+    lose_log("shop")
+    repair("shop", accept_loss=True)
+    with Tablet.open("shop") as shop:
+        shop.insert((4, b"item"))
+    with pytest.raises(DirectoryOutdated) as refused:
+        deploy("shop")
+    assert deploy("third") == [1, 2, 3]
+    run_advised(str(refused.value).rpartition("of its own")[2])
+    assert deploy("shop", 5) == deploy("fourth") == [1, 4, 5]
+
+
+def test_rows_that_were_flushed_but_not_archived_outlast_the_loss_of_the_log():
+    os.mkdir("safe")
+    deploy("shop", 1, 2)
+    with Tablet.open("shop") as shop:
+        shop.insert((3, b"item"))
+        shop.flush()
+    lose_log("shop")
+    repair("shop", accept_loss=True)
+    with Tablet.open("shop") as shop:
+        assert sorted(row[0] for row in shop.to_rows()) == [1, 2, 3]
