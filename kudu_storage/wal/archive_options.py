@@ -7,7 +7,7 @@ from kudu_storage.common import arguments
 from kudu_storage.common.times import AGE_MAX_S, duration_seconds
 from kudu_storage.errors import InvalidArgument, WrongType
 from kudu_storage.fs.object_stores.paths import StoreAddress, address_of
-from kudu_storage.wal.options import LogOptions
+from kudu_storage.wal.pickled_options import set_pickled_fields
 lazy from kudu_storage.common.process.sigterm import close_on_sigterm
 
 _TIMEOUT_ADVICE: Final = 'a number of seconds, a timedelta, text such as "60s" or "5min", or None for no bound'
@@ -35,7 +35,7 @@ class ArchiveOptions:
     is_named: bool = False
     hands_over: bool = False
 
-    __setstate__ = LogOptions.__setstate__
+    __setstate__ = set_pickled_fields
 
     @classmethod
     def of(cls, archive: Any, timeout: object) -> ArchiveOptions:

@@ -1,12 +1,13 @@
 """Validates and parses the write options of Log.open(). Opens nothing."""
 import os
-from dataclasses import dataclass, fields
+from dataclasses import dataclass
 from typing import Final
 
 from kudu_storage.common.limits import MIB
 from kudu_storage.common.sizes import parse_bytes
 from kudu_storage.common.times import duration_seconds
 from kudu_storage.errors import InvalidArgument, WrongType
+from kudu_storage.wal.pickled_options import set_pickled_fields
 from kudu_storage.wal.retention import RetentionPolicy
 lazy from kudu_storage.wal.archive_options import ArchiveOptions
 lazy from kudu_storage.wal.archive_port import TurnOf
@@ -49,10 +50,7 @@ class LogOptions:
     zero_ahead: bool = True
     turn_of: "(TurnOf | None)" = None
 
-    def __setstate__(self, state: list[object]) -> None:
-        """The pickles that earlier releases have stored lack the last fields, which get their defaults."""
-        for position, one in enumerate(fields(self)):
-            object.__setattr__(self, one.name, state[position] if position < len(state) else one.default)
+    __setstate__ = set_pickled_fields
 
     @property
     def codec(self) -> int:

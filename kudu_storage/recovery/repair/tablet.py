@@ -49,6 +49,7 @@ from kudu_storage.tablet.bootstrap.rowsets_on_disk import is_flushed
 from kudu_storage.tablet.replica.lifecycle.open_checks import check_group
 from kudu_storage.tablet.stores.history import HISTORY_SECONDS_DEFAULT
 from kudu_storage.tablet.stores.superblock_extras import extras_of, store_history, stored_history_mark
+from kudu_storage.wal.archive_record import read_record
 from kudu_storage.wal.fill.plan import FillPlan
 from kudu_storage.wal.missing_log import has_segments
 from kudu_storage.wal.report import operations_text
@@ -199,12 +200,14 @@ class _TabletRepair:
             return self._giving_up()
         emptying, first = self._log.step(Remainder()), OpId(self._term() + 1, max(self._log.last_index,
                                                                                  *self._needed()) + 1)
+        may_be_archived = not has_segments(self._files.wal_dir) or read_record(self._directory) is not None
 
         def run(disk: Disk) -> str | None:
             if self._cmeta is not None:
                 self._cmeta.message.current_term = first.term
                 write_consensus_metadata(self._cmeta_path, self._cmeta.message, disk=disk)
-            if (standing := Standing.read(root := self._roots.wal_root)).branch:     # It now continues no archive.
+            if may_be_archived and (standing := Standing.read(root := self._roots.wal_root)).branch:
+                # It now continues no archive.
                 Standing(standing.name, new_branch(), repository=standing.repository).write(root)
             aside = emptying.run(disk)
             end_history(self._roots, superblock.tablet_id, disk)
