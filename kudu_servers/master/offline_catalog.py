@@ -32,7 +32,8 @@ from kudu_storage.fs.offline import stopped_server
 from kudu_storage.fs.roots import ServerRoots, server_roots
 from kudu_storage.fs.superblock import from_message, read_superblock
 from kudu_storage.schema.row_codec import CELL_BYTES_DEFAULT_MAX
-from kudu_storage.table.conditions import store_version_column_id
+from kudu_storage.schema.schema import Schema
+from kudu_storage.table.column_settings import copy_settings
 from kudu_storage.tablet.bootstrap.log_replay import replay_files
 from kudu_storage.tablet.replica.copy.held_files import StoppedReplica
 from kudu_storage.wal.log.opening import open_log
@@ -117,7 +118,7 @@ def update_catalog(roots: ServerRoots, rebuilt: Rebuilt) -> None:
             if table_id in rebuilt.tables:      # another table of the same name must not lose ranges to it
                 new.CopyFrom(with_policy(new, stored_policy(old)))
             else:       # its columns may have other IDs
-                store_version_column_id(new.extra_config, None)
+                copy_settings(old.extra_config, new.extra_config, Schema(()))
         written = rebuilt.tablets.keys() | rebuilt.markers.keys()
         obsolete_markers = set(map(marker_id, rebuilt.tablets))
 

@@ -8,7 +8,7 @@ from starlette.applications import Starlette
 from kudu_servers.base.generic import printable
 from kudu_servers.master.catalog_manager import CatalogManager
 from kudu_servers.master.leader.catalog import Catalog
-from kudu_servers.master.rules.version_columns import version_column_of
+from kudu_servers.master.rules.column_settings import version_column_of
 from kudu_servers.master.state.load_history import History
 from kudu_servers.master.views.entities import dump_entities
 from kudu_servers.master.views.overview import Overview, cluster_counts

@@ -3,6 +3,7 @@
 - A forked child joins the competition at its first use of the node. So the workers of a process pool, which never use
   it, do not keep it running.
 - gunicorn's master process starts nothing. Its workers join once they have their user and their kind of threads.
+- A process that gives no arguments, such as a script, takes those that the program has last given, except `insecure`.
 - A process under gevent never serves, because the servers need the operating system's threads.
 """
 import contextlib
@@ -35,6 +36,7 @@ class Home:
     def __init__(self, directory: str, settings: Settings, prepare: Callable[[str], None],
                  overrides: Mapping[str, Any] | None = None) -> None:
         self.directory, self.settings, self.replicas = directory, settings, LocalReplicas()
+        self._is_dedicated, self._gives_arguments = overrides is not None, settings != Settings()
         self.is_closed = False
         self._overrides, self._prepare = overrides, prepare
         self._supervisor: Supervisor | None = None
@@ -76,17 +78,20 @@ class Home:
     def _join(self) -> None:
         directory, settings = self.directory, self.settings
         self._prepare(directory)
+        if not self._gives_arguments and not self._is_dedicated:
+            self._overrides, stored = {"insecure": False}, read_arguments(directory) or {}
+            self.settings = Settings.from_json({name: stored[name] for name in ("tls", "flags") if name in stored})
         name_in(directory, settings, read_record(directory))
         self.replicas.clear()
         if not threads_are_greenlets():
-            self._supervisor = Supervisor(directory, settings, self.replicas, self._overrides)
+            self._supervisor = Supervisor(directory, settings, self.replicas, self._overrides,
+                                          is_dedicated=self._is_dedicated)
         else:       # The servers need the operating system's threads.
             with contextlib.closing(NodeLock(directory, is_dedicated=False)) as lock, contextlib.ExitStack() as held:
                 if lock.acquire():
                     claim(directory, settings, held)
         self._record = self._await_record()
-        # `node run` follows them. A script that gives none must not take the service's away.
-        if settings != Settings() or read_arguments(directory) is None:
+        if self._gives_arguments or read_arguments(directory) is None:
             write_arguments(directory, settings.to_json())
 
     def _await_record(self) -> Record:

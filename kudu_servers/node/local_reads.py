@@ -8,7 +8,7 @@
   another client of this process may have added one and written to it. Otherwise it is a client's local scan.
 """
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from functools import partial
 from typing import Any, Final
 
@@ -18,18 +18,18 @@ from kudu_storage.client.cluster.addresses import Address
 from kudu_storage.client.cluster.attempts import PATIENCE_S, Attempt
 from kudu_storage.client.cluster.lookups import Lookup, TableKeys
 from kudu_storage.client.cluster.servers import TABLET_SERVER
-from kudu_storage.client.cluster.tablet_scan import BATCH_BYTES, COLUMN_PREDICATES, YOUR_WRITES, projection_of
+from kudu_storage.client.cluster.tablet_scan import COLUMN_PREDICATES, YOUR_WRITES
 from kudu_storage.client.cluster.tablets import TabletServer
 from kudu_storage.common.protos import pb
 from kudu_storage.errors import CorruptionError, InvalidArgument, KuduStorageError, LimitExceeded, RpcError
 from kudu_storage.rpc.connection import Reply
 from kudu_storage.rpc.core.framing import Method
-from kudu_storage.schema.schema import Schema
-from kudu_storage.table.key_ranges import WantedRange, implied_predicates
-from kudu_storage.table.keyed_columns import with_key
+from kudu_storage.table.key_ranges import WantedRange, implied_predicates, merge_ranges
+from kudu_storage.table.marks import mark_of
 from kudu_storage.table.partition_pruner import Pruner
 from kudu_storage.table.result import Row
-from kudu_storage.tablet.scans.range_reads import Blocks, merge_ranges, read_range, read_short_range
+from kudu_storage.tablet.scans.range_reads import Blocks, read_range, read_short_range
+from kudu_storage.tablet.stores.view import View
 lazy from kudu_servers.tablet_manager.manager import TabletManager
 lazy from kudu_servers.tablet_replica.replicated import ReplicatedTablet
 lazy from kudu_storage.client.base_client import BaseClient
@@ -75,9 +75,9 @@ class LocalReader:
     def __init__(self, client: BaseClient, replicas: LocalReplicas, form: TableKeys, *, waits: bool) -> None:
         self._client = client
         self._replicas, self._form, self._table_id, self._waits = replicas, form, form.table.id, waits
-        self._readers: dict[str, tuple[RowLayout, PointReader | None]] = {}       # by tablet ID
-        schema, mode = form.table.client_schema, pb.NewScanRequestPB(read_mode=YOUR_WRITES).SerializePartialToString()
-        self._row_after_write = RowLookup(schema, form.row_type, projection_of(schema) + mode, BATCH_BYTES)
+        self.table = form.table
+        self._readers: dict[str, tuple[RowLayout, int, PointReader]] = {}        # by tablet ID
+        self._row_after_write = form.lookup_with(pb.NewScanRequestPB(read_mode=YOUR_WRITES).SerializePartialToString())
         self._awaited: dict[str, int] = {}      # by tablet ID, the last write that this node's server has waited for
 
     def get(self, key: Any) -> Any:
@@ -114,20 +114,21 @@ class LocalReader:
         try:
             rows.require_usable()
             snapshot, view = rows.read_point(rows.latest)
-            reader = self._reader_of(tablet_id, view.layout)
+            reader = self._reader_of(tablet, view)
             return MISS if reader is None else read(reader, view.keyed, snapshot, keys)
         except (KuduStorageError, BlockingIOError) as error:
             self._replicas.report(tablet, error)
             return MISS
 
-    def _reader_of(self, tablet_id: str, layout: RowLayout) -> PointReader | None:
-        """Return None if the replica has other columns than the table."""
-        known = self._readers.get(tablet_id)
-        if known is None or known[0] is not layout:
-            is_same = _columns(layout.schema) == _columns(self._form.table.schema)
-            known = self._readers[tablet_id] = layout, (
-                PointReader(layout, self._form.row_type, waits=self._waits) if is_same else None)
-        return known[1]
+    def _reader_of(self, tablet: ReplicatedTablet, view: View) -> PointReader | None:
+        """Return None if the replica has another name or other columns than the table."""
+        known, layout = self._readers.get(tablet.tablet_id), view.layout
+        if known is None or known[0] is not layout or known[1] != view.schema_version:
+            if self.table.mark != mark_of(tablet.store.metadata.table_name, layout.schema):
+                return None
+            known = self._readers[tablet.tablet_id] = layout, view.schema_version, PointReader(
+                layout, self._form.row_type, waits=self._waits)
+        return known[2]
 
     def replicas_for(self, keys: WantedRange) -> list[ReplicatedTablet]:
         """Return the replicas that may have keys of the range, or none unless all can be read here."""
@@ -147,7 +148,7 @@ class LocalReader:
         if len(tablets) < 2:
             return self._read_range(tablets[0], keys, waits) if tablets else None
         schema = self._form.table.schema
-        keyed, sources = keys._replace(names=tuple(with_key(schema, keys.names_in(schema)))), []
+        keyed, sources = keys.keyed(schema), []
         for tablet in tablets:
             if (blocks := self._read_range(tablet, keyed, waits)) is None:
                 return None
@@ -162,7 +163,7 @@ class LocalReader:
         try:
             rows.require_usable()
             snapshot, view = rows.read_point(rows.latest)
-            if self._reader_of(tablet_id, view.layout) is None:
+            if self._reader_of(tablet, view) is None:
                 return None
             if waits:
                 return list(read_range(view, snapshot, keys))
@@ -220,7 +221,3 @@ class _HomeLookup:
     def close(self) -> None:
         if self._attempt is not None:
             self._attempt.cancel()
-
-
-def _columns(schema: Schema) -> Sequence[tuple[int | None, str]]:
-    return [(column.id, column.name) for column in schema]

@@ -1,12 +1,15 @@
 """Node: replicated tables inside the user's program."""
 import asyncio
 import contextlib
+import datetime
 import math
 import os
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Collection, Mapping
 from dataclasses import dataclass
 from functools import cache
 from typing import Any, Final, Self
+
+lazy import prometheus_client
 
 from kudu_servers.node.adoption import adopt_tablet, check_not_a_tablet
 from kudu_servers.node.group import Group
@@ -15,23 +18,33 @@ from kudu_servers.node.settings import MEMORY_BYTES, Settings
 from kudu_servers.node.status import NodeStatus
 from kudu_servers.node.tables import AsyncNodeClient, AsyncNodeTable, NodeClient, NodeTable
 from kudu_storage.client import aio
+from kudu_storage.client.alterer import TableChanges
 from kudu_storage.client.base_client import BaseClient
 from kudu_storage.client.client import Client
 from kudu_storage.client.cluster.consistency import Consistency, read_level
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.tables import TableInfo
+from kudu_storage.client.open_table import OpenTable
 from kudu_storage.client.partitioning import Partitioning
 from kudu_storage.common.arguments import directory, seconds
 from kudu_storage.common.background.blocking import to_the_end
+from kudu_storage.common.hybrid_time import hybrid_time_of, to_micros
 from kudu_storage.common.process.forks import process_lock
 from kudu_storage.common.times import Duration
-from kudu_storage.errors import InvalidArgument, KuduNotFound, Unsupported
+from kudu_storage.errors import InvalidArgument, KuduNotFound
+from kudu_storage.fs.files.key_providers import provider_of
 from kudu_storage.fs.files.kinds import ADOPTION
 from kudu_storage.fs.files.layout import INSTANCE
 from kudu_storage.fs.files.presence import exists
 from kudu_storage.rpc.certificate_files import Tls
 from kudu_storage.schema.comparison import check_version_column, wanted_schema
 from kudu_storage.schema.schema import Schema
+from kudu_storage.table.column_settings import TTL, Ttl
+from kudu_storage.tablet.backends.options import DEFAULT
+lazy from kudu_servers.node.metrics import NodeCollector
+lazy from kudu_storage.client.backup.all_tables import back_up_all, restore_all
+lazy from kudu_storage.client.backup.backing_up import Backup
+lazy from kudu_storage.client.backup.encryption import Keys
 
 _CHANGE_S: Final = 600.0
 _ATTEMPT_S_MIN, _ATTEMPT_S_MAX = 1.0, 20.0
@@ -61,6 +74,9 @@ class Node:
              memory_limit: int | str = MEMORY_BYTES, web_port: int | None = None,
              flags: Mapping[str, Any] | None = None) -> Self:
         """Start a node, without waiting for the others. Under `gunicorn --preload`, it starts in the workers.
+
+        With only `path`, as in a script, it takes the arguments that a program has last given, except `insecure`. To
+        return to the defaults, give any other argument, such as `me`.
 
         Args:
             path: The node's directory. If it is missing or empty, the node founds or joins its group.
@@ -107,8 +123,6 @@ class Node:
                 adopt_tablet(directory, table_name=table_name)
             check_not_a_tablet(directory)
 
-        if "ttl" in arguments:
-            raise Unsupported("a node does not expire rows by age", advice="a range policy, or delete_where()")
         return cls._open(path, prepare, **arguments, may_found=False)
 
     @classmethod
@@ -143,7 +157,7 @@ class Node:
             return self._client
 
     def table(self, name: str, *, create: Schema | None = None, partitioning: Partitioning | None = None,
-              version_column: str | None = None, evolve: bool = False,
+              version_column: str | None = None, ttl: tuple[str, Duration] | None = DEFAULT, evolve: bool = False,
               consistency: Consistency = "linearizable", timeout: Duration | None = None) -> NodeTable:
         """Open a table, once a majority of the nodes runs. Each node has a replica of it.
 
@@ -153,6 +167,7 @@ class Node:
                 columns, or fit the class as in `Tablet.open()`. Any number of processes may pass it at once.
             partitioning: How a new table is split into tablets. By default it has one.
             version_column: A column whose value an upsert must raise in order to replace a row.
+            ttl: A time column and an age, after which rows expire, as in `Tablet.open()`. The table stores it.
             evolve: Treat `create` as today's schema, and add the columns that the table lacks, as in `Tablet.open()`.
             consistency: The default of the table's lookups and scans; see `NodeTable.get()`.
             timeout: Seconds to wait for the group. None means no limit, with a warning every 30 seconds.
@@ -162,7 +177,7 @@ class Node:
             InvalidArgument: The table differs from `create` or `version_column`.
             Timeout: The group was not available in time. The message says why.
         """
-        wanted = _Wanted(name, wanted_schema(create), partitioning, version_column, evolve, consistency)
+        wanted = _Wanted(name, wanted_schema(create), partitioning, version_column, ttl, evolve, consistency)
 
         @cache
         def opened() -> NodeTable:
@@ -181,13 +196,44 @@ class Node:
         return await client.start()
 
     async def async_table(self, name: str, *, create: Schema | None = None, partitioning: Partitioning | None = None,
-                          version_column: str | None = None, evolve: bool = False,
-                          consistency: Consistency = "linearizable", timeout: Duration | None = None) -> AsyncNodeTable:
+                          version_column: str | None = None, ttl: tuple[str, Duration] | None = DEFAULT,
+                          evolve: bool = False, consistency: Consistency = "linearizable",
+                          timeout: Duration | None = None) -> AsyncNodeTable:
         """Like `table()`, for the tasks of the running event loop."""
-        wanted = _Wanted(name, wanted_schema(create), partitioning, version_column, evolve, consistency)
+        wanted = _Wanted(name, wanted_schema(create), partitioning, version_column, ttl, evolve, consistency)
         client = await self.async_client()
         info = await self._with_group(lambda group: wanted.open(client, group, seconds(timeout)))
         return AsyncNodeTable(client, info)._with_consistency(consistency)
+
+    # -- backups -------------------------------------------------------------------------------------------------------
+    def backup(self, directory: str | os.PathLike[str], *, full: bool = False, key: bytes | None = None,
+               allow_plaintext: bool = False) -> dict[str, Backup]:
+        """Back up all tables at one snapshot while they are in use, and return their backups by name.
+
+        The arguments and errors are those of `kudu_storage.backup.backup_table()`. `directory` may be a URL.
+        """
+        return back_up_all(self.client, directory, Keys(provider_of(key)), full=full, allow_plaintext=allow_plaintext)
+
+    def restore(self, directory: str | os.PathLike[str], *, at: datetime.datetime | int | None = None,
+                tables: Collection[str] | None = None, replace: bool = False, key: bytes | None = None) -> list[str]:
+        """Restore the tables of a `backup()`, and return their names. Running programs follow them.
+
+        All are complete before the first gets its name; then they get their names one after the other. Other tables
+        stay as they are.
+
+        Args:
+            directory: The directory or URL of the backups.
+            at: Restore the last backup at or before this time. The default is the newest.
+            tables: Restore only these.
+            replace: Swap them in for the tables of their names, which stay soft-deleted for a week.
+            key: The key that the backups were encrypted with.
+
+        Raises:
+            InvalidArgument: A table exists, and `replace` is not set. Nothing was changed.
+            NotFound: There is no backup, or it lacks a table that the one before has, and `tables` is not given.
+        """
+        return restore_all(self.client, directory, Keys(provider_of(key)), tables=tables, replace=replace,
+                           at_ms=None if at is None else to_micros(hybrid_time_of(at)) // 1000)
 
     # -- the group -----------------------------------------------------------------------------------------------------
     def ready(self, timeout: Duration | None = None) -> None:
@@ -214,6 +260,10 @@ class Node:
     async def async_status(self) -> NodeStatus:
         """Like `status()`, for asyncio."""
         return await self._with_group(Group.status)
+
+    def register_metrics(self, registry: Any = None) -> None:
+        """Add the figures of `status()` to a registry of `prometheus_client`, by default to its global one."""
+        (prometheus_client.REGISTRY if registry is None else registry).register(NodeCollector(self.status))
 
     def add(self, name: str, address: str, *, timeout: Duration | None = _CHANGE_S) -> None:
         """Add a node to the group, and wait until it is ready. Nothing changes if it is a member already.
@@ -284,6 +334,7 @@ class _Wanted:
     schema: Schema | None
     partitioning: Partitioning | None
     version_column: str | None
+    ttl: tuple[str, Duration] | None
     evolves: bool
     consistency: Consistency
 
@@ -291,6 +342,8 @@ class _Wanted:
         read_level(self.consistency, self.consistency)      # which checks it
         if self.schema is None and (self.partitioning is not None or self.evolves):
             raise InvalidArgument("partitioning and evolve need create")
+        if self.ttl is not DEFAULT and (ttl := Ttl.of(self.ttl)) is not None and self.schema is not None:
+            ttl.column_in(self.schema)
 
     async def open(self, client: BaseClient, group: Group, timeout_s: float | None) -> TableInfo:
         deadline = Deadline(math.inf if timeout_s is None else timeout_s)
@@ -298,11 +351,20 @@ class _Wanted:
             if survey.leader is not None:
                 with contextlib.suppress(TimeoutError):     # A creation that has begun goes on.
                     async with asyncio.timeout(min(max(deadline.left_s, _ATTEMPT_S_MIN), _ATTEMPT_S_MAX)):
-                        info = await self._open_or_create(client)
+                        info = await self._with_ttl(client, await self._open_or_create(client))
                         # This waits for the tablets of a new table, and spares local lookups the masters.
                         await client.cluster.locations.map_of(info, client._deadline())
                         return info
         raise AssertionError("the surveys end only by an error")
+
+    async def _with_ttl(self, client: BaseClient, info: TableInfo) -> TableInfo:
+        if self.ttl is DEFAULT:
+            return info
+        ttl = (ttl := Ttl.of(self.ttl)) and ttl.named_in(info.schema)
+        if ttl == Ttl.of_property(info.extra_configs.get(TTL, "")):
+            return info
+        await client.cluster.catalog.alter(info, TableChanges(OpenTable(info)).set_ttl(ttl).put, client._deadline())
+        return await client.cluster.open_table(self.name, client._deadline(), table_id=info.id)
 
     async def _open_or_create(self, client: BaseClient) -> TableInfo:
         if self.schema is not None:

@@ -34,13 +34,14 @@ class Supervisor:
     If it serves at once, the constructor waits until the servers listen, and raises their error.
 
     Args:
-        overrides: The options of `node run`. It takes all other arguments from the programs, also when those change.
+        overrides: With these, it takes all other arguments from the programs, also when those change.
+        is_dedicated: Whether this is `node run`, to which other processes leave the directory.
     """
 
     def __init__(self, directory: str, settings: Settings, replicas: LocalReplicas,
-                 overrides: Mapping[str, Any] | None) -> None:
+                 overrides: Mapping[str, Any] | None, *, is_dedicated: bool) -> None:
         self._directory, self._settings, self._replicas = directory, settings, replicas
-        self._overrides, self._is_dedicated, self._pid = overrides, overrides is not None, os.getpid()
+        self._overrides, self._is_dedicated, self._pid = overrides, is_dedicated, os.getpid()
         self._lock = NodeLock(directory, is_dedicated=self._is_dedicated)
         self._should_stop = threading.Event()
         self._end_servers: Callable[[], object] = lambda: None
@@ -99,7 +100,7 @@ class Supervisor:
         self._should_stop.wait(_POLL_S)
 
     def _may_go_on(self, arguments: object) -> bool:
-        return self._lock.may_serve and (not self._is_dedicated or read_arguments(self._directory) == arguments)
+        return self._lock.may_serve and (self._overrides is None or read_arguments(self._directory) == arguments)
 
     def _serve(self, record: Record, may_go_on: Callable[[], bool]) -> None:
         loop = ServerLoop()

@@ -9,14 +9,15 @@ These are conditional writes, increments, atomic batches, and all writes to a ta
 - Each decision is logged with its verdicts, even if it changes no row, and the response is built from the log. So a
   deposed leader gives no verdict, and every replica has the same response for a retry.
 - A statement that finds a row changed may hold the tablet (table/row_changes.py). Its write then ends the round, and
-  the queue waits for its next write, which goes first.
+  the queue waits for its next write, which goes first. A transaction queues for such a hold before it reads.
+- A hold ends in time, and guarantees nothing. A commit succeeds only if nothing was logged since its snapshot.
 Runs on one loop's thread, except that the apply pool decides rounds that are large or must read from disk.
 """
 import asyncio
 from collections import deque
 from functools import partial
 from itertools import islice
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from consensus.member.member import BATCH_BYTES_MAX, Member
 from consensus.member.ports import Outcome
@@ -29,7 +30,7 @@ from kudu_storage.common.limits import KIB, MIB
 from kudu_storage.common.shortages import is_shortage
 from kudu_storage.errors import BadFormat, InvalidArgument, LimitExceeded
 from kudu_storage.table.conditions import Conditions, ExpectedRows, expected_rows_in
-from kudu_storage.table.wire_conditions import parse_conditions, parse_expected_rows, verdicts_field
+from kudu_storage.table.wire_conditions import conflict_field, holder_of, parse_conditions, verdicts_field
 from kudu_storage.tablet.replica.replicated import Projection, Proposal
 from kudu_storage.tablet.replica.replicated.admission import Admission
 from kudu_storage.tablet.replica.replicated.store import ReplicaStore
@@ -52,9 +53,21 @@ class _Queued(NamedTuple):
     timeout_s: float | None
 
 
+class _Claim(NamedTuple):
+    """A request for a hold, which has its place among the writes."""
+
+    outcome: asyncio.Future[None]
+    holder: int
+    hold_ms: int
+    size_bytes: int = KIB
+
+
 class _Rewrite(NamedTuple):
     rows: bytes
     verdicts: bytes
+
+
+_ABORTED: Final = _Rewrite(b"", conflict_field())
 
 
 class _Round(NamedTuple):
@@ -68,7 +81,7 @@ class Decider:
 
     def __init__(self, shared: Shared, store: ReplicaStore, member: Member, proposer: ProposerBase) -> None:
         self._shared, self._store, self._member, self._proposer = shared, store, member, proposer
-        self._queue: deque[_Queued] = deque()       # a round's writes stay here until they are proposed
+        self._queue: deque[_Queued | _Claim] = deque()      # a round's writes stay here until they are proposed
         self._queued_bytes = 0
         self._is_due = self._is_polling = False
         self._in_pool: asyncio.Future[None] | None = None
@@ -78,13 +91,30 @@ class Decider:
 
     def add(self, write: Proposal, outcome: Outcome, size_bytes: int, timeout_s: float | None) -> None:
         """Queue a write that is not checked yet, or raise TabletRefusal."""
-        is_awaited = self._hold is not None and (expected := parse_expected_rows(write.conditions)) is not None \
-            and expected.holder == self._hold[0]
+        self._add(_Queued(write, outcome, size_bytes, timeout_s),
+                  is_awaited=self._hold is not None and holder_of(write.conditions) == self._hold[0])
+
+    async def hold(self, holder: int, hold_ms: int) -> None:
+        """Wait until the earlier writes are applied, and then delay the later ones. Raises TabletRefusal."""
+        if not self.renew(holder, hold_ms):     # This is the retry of a request that was granted.
+            self._add(_Claim(granted := self._shared.loop.create_future(), holder, hold_ms), is_awaited=False)
+            await granted
+
+    def renew(self, holder: int, hold_ms: int) -> bool:
+        """Extend a hold, or end it with 0. Returns whether the holder has had it until now."""
+        if self._hold is None or self._hold[0] != holder:
+            return False
+        self._end_hold()
+        if hold_ms:
+            self._begin_hold(holder, hold_ms)
+        return True
+
+    def _add(self, queued: _Queued | _Claim, *, is_awaited: bool) -> None:
         if self._queued_bytes > QUEUED_BYTES_MAX and not is_awaited:
             raise responses.throttled(f"rejecting write request: over {QUEUED_BYTES_MAX} bytes of writes wait for "
                                       "their conditions to be checked")
-        self._queue.insert(0 if is_awaited else len(self._queue), _Queued(write, outcome, size_bytes, timeout_s))
-        self._queued_bytes += size_bytes
+        self._queue.insert(0 if is_awaited else len(self._queue), queued)
+        self._queued_bytes += queued.size_bytes
         if is_awaited:
             self._end_hold()
         elif not self._proposer.is_deciding:
@@ -101,18 +131,23 @@ class Decider:
         """Reject the queued writes. None of them was proposed."""
         self._end_hold()
         while self._queue:
-            self._pop().outcome.set_exception(error)
+            if not (outcome := self._pop().outcome).done():
+                outcome.set_exception(error)
 
     async def quiet(self) -> None:
         """After fail_all(), wait until no pool thread is reading the tablet."""
         if self._in_pool is not None:
             await shielded(self._in_pool)
 
-    def _pop(self) -> _Queued:
+    def _pop(self) -> Any:
         queued = self._queue.popleft()
         self._queued_bytes -= queued.size_bytes
         self._proposer.is_deciding = bool(self._queue)
         return queued
+
+    def _begin_hold(self, holder: int, hold_ms: int) -> None:
+        self._hold = holder, self._shared.loop.call_later(hold_ms / 1000, self._end_hold)
+        self._proposer.is_deciding = True
 
     def _end_hold(self) -> None:
         if self._hold is not None:
@@ -134,18 +169,26 @@ class Decider:
         admission, store = self._proposer._admission, self._store
         if admission is None:
             return
-        while self._queue and self._queue[0].write.conditions is None and admission.version_column_id is None:
+        while self._queue and isinstance(first := self._queue[0], _Queued) and first.write.conditions is None \
+                and admission.version_column_id is None:
             queued = self._pop()
             checked = _check(admission, queued.write)
             self._settle(queued, checked if isinstance(checked, Exception) else None)
-        if self._queue and not self._member.driver.has_unappended and store.rows.applied_index >= store.log.last.index:
+        if not self._queue or self._member.driver.has_unappended or store.rows.applied_index < store.log.last.index:
+            return
+        if isinstance(self._queue[0], _Queued):
             self._decide_round(admission)
+        elif (claim := self._pop()).outcome.done():     # Its client has given up.
+            self.wake()
+        else:
+            self._begin_hold(claim.holder, claim.hold_ms)
+            claim.outcome.set_result(None)
 
     def _decide_round(self, admission: Admission) -> None:
         writes: list[tuple[Proposal, Projection | Exception]] = []
         size_bytes = 0
         for queued in islice(self._queue, ROUND_WRITES_MAX):
-            if writes and size_bytes + queued.size_bytes > BATCH_BYTES_MAX:
+            if isinstance(queued, _Claim) or (writes and size_bytes + queued.size_bytes > BATCH_BYTES_MAX):
                 break
             size_bytes += queued.size_bytes
             writes.append((queued.write, _check(admission, queued.write)))
@@ -180,8 +223,7 @@ class Decider:
         is_whole = all(self._settle(self._pop(), one) for one in round_.decided)
         self._kept = round_.kept if is_whole else None
         if is_whole and (holding := round_.holding) is not None:
-            self._hold = holding.holder, self._shared.loop.call_later(holding.hold_ms / 1000, self._end_hold)
-            self._proposer.is_deciding = True
+            self._begin_hold(holding.holder, holding.hold_ms)
         elif self._queue:
             self.wake()
 
@@ -198,6 +240,11 @@ class Decider:
             queued.outcome.set_exception(error)
             return False
         return True
+
+
+def has_changed(rows: TabletRows, snapshot: int) -> bool:
+    """Return whether a transaction that has read this snapshot may have missed an operation."""
+    return rows.applied_timestamp >= snapshot
 
 
 def _check(admission: Admission, write: Proposal) -> Projection | Exception:
@@ -219,9 +266,13 @@ def _decide(rows: TabletRows, writes: list[tuple[Proposal, Projection | Exceptio
         conditions: Conditions | None = None
         if write.conditions is not None or version_column_id is not None:
             try:
-                conditions, atomic = parse_conditions(write.conditions) if write.conditions else (None, False)
-                decision = resolver.decide(operations, indirect, projection, conditions, atomic=atomic, waits=waits,
-                                           version_column_id=version_column_id, auto_counter=write.auto_counter)
+                conditions, atomic, since = parse_conditions(write.conditions or b"")
+                if since and (decided or has_changed(rows, since)):
+                    decided.append(_ABORTED)
+                    continue
+                decision = resolver.decide(      # A transaction has applied the rule of the version column itself.
+                    operations, indirect, projection, conditions or None, atomic=atomic, waits=waits,
+                    version_column_id=None if since else version_column_id, auto_counter=write.auto_counter)
             except (BadFormat, InvalidArgument, LimitExceeded) as error:
                 decided.append(responses.invalid(error.detail))
                 continue

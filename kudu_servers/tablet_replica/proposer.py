@@ -9,6 +9,7 @@
 Runs on one loop's thread.
 """
 import asyncio
+from collections.abc import Awaitable
 from typing import Any, Final
 
 from consensus.member.member import Member
@@ -22,7 +23,8 @@ from kudu_storage.common.background.tasks import shielded
 from kudu_storage.common.limits import MIB
 from kudu_storage.errors import KuduStorageError
 from kudu_storage.rpc.services import Request, Trace
-from kudu_storage.table.conditions import version_column_id, version_column_name
+from kudu_storage.table.column_settings import column_name, version_column_id
+from kudu_storage.table.conditions import HOLD_MS_MAX
 from kudu_storage.tablet.replica.replicated import Proposal
 from kudu_storage.tablet.replica.replicated.admission import Admission, why_not_altered
 from kudu_storage.tablet.replica.replicated.store import ReplicaStore
@@ -88,12 +90,14 @@ class Proposer(ProposerBase):
         unfit = admission.check(write)
         if unfit is not None:
             raise responses.unfit(unfit)
-        done: asyncio.Future[bytes] = self._shared.loop.create_future()
-        self._propose(write, done)
-        try:
-            return await done
-        except KuduStorageError as error:
-            raise responses.of_member(error) from None
+        self._propose(write, done := self._shared.loop.create_future())
+        return await _response_of(done)
+
+    async def decide_own(self, write: Proposal) -> bytes:
+        """Like write_own(), for a write with conditions, which hold in any term."""
+        await self.until_writable()
+        self._decider.add(write, done := self._shared.loop.create_future(), len(write.conditions or b""), None)
+        return await _response_of(shielded(done))
 
     # -- schema changes ------------------------------------------------------------------------------------------------
     async def alter(self, request: Any) -> int:
@@ -103,10 +107,12 @@ class Proposer(ProposerBase):
         except KuduStorageError as error:
             raise TabletRefusal(TabletError.INVALID_SCHEMA, AppStatus.INVALID_ARGUMENT, error.detail) from None
         while not self._has(change):
-            self._require_leading()
-            if self._admission is not None:
-                return await self._propose_alteration(Proposal.alteration(request.SerializeToString()), change)
             await self.until_writable()
+            if self.is_deciding:        # It must not come within a transaction, which it would abort.
+                await self._decider.hold(holder := id(request), HOLD_MS_MAX)
+                self._decider.renew(holder, 0)
+            if self._admission is not None and not self._has(change):
+                return await self._propose_alteration(Proposal.alteration(request.SerializeToString()), change)
         return 0
 
     def _has(self, change: SchemaChange) -> bool:
@@ -154,7 +160,7 @@ class Proposer(ProposerBase):
         store = self._store
         column_id = version_column_id(store.metadata.message.extra_config)
         # A master that does not know the setting may have dropped the column.
-        self._has_version_column = version_column_name(store.rows.schema, column_id) is not None
+        self._has_version_column = column_name(store.rows.schema, column_id) is not None
         return Admission(store.metadata.message, store.rows.view.layout, store.rows.auto_counter,
                          self._shared.frame_bytes_max, column_id if self._has_version_column else None)
 
@@ -184,3 +190,10 @@ class Proposer(ProposerBase):
         for future in waiting:
             if not future.done():
                 future.set_result(None)
+
+
+async def _response_of(done: Awaitable[bytes]) -> bytes:
+    try:
+        return await done
+    except KuduStorageError as error:
+        raise responses.of_member(error) from None

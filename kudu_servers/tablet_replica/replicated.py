@@ -30,6 +30,7 @@ from kudu_servers.tablet_replica._native import stamp
 from kudu_servers.tablet_replica.admin import TabletAdmin
 from kudu_servers.tablet_replica.bootstrap import OpenedTablet
 from kudu_servers.tablet_replica.counts import MemoryRejections, ScanCounts
+from kudu_servers.tablet_replica.expiry import ReplicaExpiry
 from kudu_servers.tablet_replica.leader_gate import LeaderGate
 from kudu_servers.tablet_replica.machine import TabletMachine
 from kudu_servers.tablet_replica.maintenance import ReplicaMaintenance
@@ -47,6 +48,7 @@ from kudu_storage.common.limits import START_PATIENCE_S
 from kudu_storage.common.opid import OpId
 from kudu_storage.common.process.tracebacks import drop_tracebacks
 from kudu_storage.errors import InvalidArgument, KuduStorageError
+from kudu_storage.table.marks import accepted_marks
 from kudu_storage.tablet.replica.copy.held_files import HeldFiles
 from kudu_storage.tablet.stores.schema_caches import clear_schema_caches
 
@@ -83,6 +85,7 @@ class ReplicatedTablet:
         self._timing = shared.options.timing
         self._slow_log: SlowLog | None = None
         self._schema_version = store.rows.view.schema_version
+        self._marks: tuple[object, tuple[bytes, ...]] = None, ()      # with the name and the schema version
         in_loop = shared.loop.call_soon_threadsafe
         self._maintenance = ReplicaMaintenance(store, shared.scheduler, partial(in_loop, self.update_log_retention),
                               lambda error: in_loop(self.fail, error))
@@ -104,7 +107,8 @@ class ReplicatedTablet:
         self._machine.report_to(self.member, self._proposer)
         self.write = self._proposer.write
         self.write_own, self.until_writable = self._proposer.write_own, self._proposer.until_writable
-        self.alter_schema = self._proposer.alter
+        self.alter_schema, self.decider = self._proposer.alter, self._proposer._decider
+        self.expiry = ReplicaExpiry(store, self.member, self._proposer)
 
     # -- life cycle ----------------------------------------------------------------------------------------------------
     async def start(self) -> None:
@@ -117,6 +121,7 @@ class ReplicatedTablet:
         if self._ended_by is None:
             self._shared.option_watchers.add(self._apply_options)
             self._apply_options()
+            self.expiry.follow_ttl()
 
     def _apply_options(self) -> None:
         """Take over the options that can change while the replica runs."""
@@ -166,6 +171,7 @@ class ReplicatedTablet:
     def _end(self, why: str) -> None:
         self._ended_by = why
         self._machine.close()
+        self.expiry.end()
         self._proposer.end(why)
         self.member.end(why)
         self._shared.option_watchers.discard(self._apply_options)
@@ -183,6 +189,7 @@ class ReplicatedTablet:
     async def _close(self) -> OpId:
         assert self._leaving is not None
         await self._leaving
+        await self.expiry.quiet()
         await in_thread(self._stop_maintenance)
         await self._machine.quiet()
         await self._proposer.quiet()
@@ -214,6 +221,14 @@ class ReplicatedTablet:
     def superblock(self) -> Any:
         """The current TabletSuperBlockPB; do not change it."""
         return self.store.metadata.message
+
+    @property
+    def marks(self) -> tuple[bytes, ...]:
+        """Those that a request may have (table/marks.py). Safe from any thread."""
+        name, view, (known, marks) = self.store.metadata.table_name, self.rows.view, self._marks
+        if known != (name, view.schema_version):
+            self._marks = (name, view.schema_version), (marks := accepted_marks(name, view.schema))
+        return marks
 
     def status(self) -> Status | None:
         """Return the Raft status, or None if the replica has failed or is closed."""
@@ -293,6 +308,7 @@ class ReplicatedTablet:
         """Report a new schema version, if there is one."""
         if self.rows.view.schema_version != self._schema_version:
             self._schema_version = self.rows.view.schema_version
+            self.expiry.follow_ttl()
             self._on_change(self)
 
     def update_log_retention(self) -> None:

@@ -11,6 +11,7 @@ from kudu_storage.common.protos import pb
 from kudu_storage.errors import InvalidArgument, NotLeader, ProposalsFull, ReplicaClosed, Timeout
 from kudu_storage.rpc.core.codes import RpcCode
 from kudu_storage.rpc.services import CallRefused, Request
+from kudu_storage.table.marks import ALTERED
 from kudu_storage.tablet.replica.replicated import timestamp_of
 from kudu_storage.tablet.replica.replicated.admission import Unfit
 
@@ -38,6 +39,10 @@ def unfit(why: Unfit) -> TabletRefusal | CallRefused:
     if why.kind == "forbidden":
         return CallRefused(f"Not authorized: {why.text}", code=RpcCode.FATAL_UNAUTHORIZED)
     return TabletRefusal(*_UNFIT.get(why.kind, (_MISMATCHED, AppStatus.INVALID_ARGUMENT)), why.text)
+
+
+def altered() -> TabletRefusal:
+    return TabletRefusal(_MISMATCHED, AppStatus.INVALID_ARGUMENT, ALTERED)
 
 
 def stale(client: bytes, number: int) -> CallRefused:

@@ -72,6 +72,16 @@ class TableAccess:
                 raise _refused(f"not authorized to {request.method}: a change stream needs the privilege SELECT on all "
                                "columns", RpcCode.FATAL_UNAUTHORIZED)
 
+    def check_leader_call(self, request: Request, asked: pb.TabletRequestPB, tablet: ReplicatedTablet) -> None:
+        """Check the token of an RPC of TabletService. Raises CallRefused."""
+        may = self._privilege(request, asked, tablet)
+        may_write = may.insert_privilege or may.update_privilege or may.delete_privilege
+        needs, is_granted = {"GetStatistics": ("", True), "ExpireRows": (", and DELETE", may.delete_privilege)}.get(
+            request.method, (", and one to write", may_write))
+        if not (is_granted and _may_read_all(may, tablet)):
+            raise _refused(f"not authorized to {request.method}: it needs the privilege SELECT on all columns{needs}",
+                           RpcCode.FATAL_UNAUTHORIZED)
+
     def guarded(self, handlers: dict[str, Handler]) -> dict[str, Handler]:
         """Return the scan service's handlers with token checks in front of them."""
         return {**handlers, **{method: self._guard(method, handlers[method]) for method in _READS}}
@@ -105,7 +115,7 @@ class TableAccess:
                                f"column {min(map(repr, denied)):.300}", RpcCode.FATAL_UNAUTHORIZED)
 
     def _privilege(self, request: Request, message: pb.WriteRequestPB | pb.NewScanRequestPB | pb.SplitKeyRangeRequestPB
-                   | pb.WatchTabletsRequestPB, tablet: ReplicatedTablet) -> pb.TablePrivilegePB:
+                   | pb.WatchTabletsRequestPB | pb.TabletRequestPB, tablet: ReplicatedTablet) -> pb.TablePrivilegePB:
         """Verify the request's token, and return the privileges that it grants."""
         if not message.HasField("authz_token"):
             raise _refused("no authorization token presented")

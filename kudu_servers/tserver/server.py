@@ -46,6 +46,7 @@ from kudu_servers.tserver.relocation import Relocation, check_not_duplicate
 from kudu_servers.tserver.reports import Reports
 from kudu_servers.tserver.scans import ScanService
 from kudu_servers.tserver.services import TabletServices
+from kudu_servers.tserver.tablet_service import TabletService
 from kudu_servers.tserver.vitals import VitalsMonitor
 from kudu_storage.client.admin.rebalancing.machines import MACHINE_NAME
 from kudu_storage.common.background.blocking import in_thread
@@ -260,11 +261,13 @@ class TabletServer(Server):
         elif ENFORCES not in flags.given | flags.implied and keyring.terms.require_authentication \
                 and self._masters.listed:
             why_withheld = "no master has told this server yet whether the cluster has a policy of privileges"
-        data, watches = (service if why_withheld is None else withheld(service, base.access, why_withheld)
-                         for service in (services.data(access), changes.service(access)))
+        data, *own = (service if why_withheld is None else withheld(service, base.access, why_withheld)
+                      for service in (services.data(access), changes.service(access),
+                                      TabletService(self.manager.running, base.clock).service(access)))
         base.serve(data, Callers.USERS, Ping=Callers.USERS | Callers.SERVERS,
                    ListTablets=Callers.SUPERUSERS if access else Callers.USERS)
-        base.serve(watches, Callers.USERS)
+        for service in own:
+            base.serve(service, Callers.USERS)
 
     # -- between its parts ---------------------------------------------------------------------------------------------
     async def start_tablet_copy(self, request: CopyRequest) -> CopyDenial | None:

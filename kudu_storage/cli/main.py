@@ -21,8 +21,8 @@ lazy from kudu_storage.cli.info import info
 lazy from kudu_storage.cli.local_cluster import quickstart, test, up
 lazy from kudu_storage.cli.local_replica.command import local_replica
 lazy from kudu_storage.cli.monitoring import monitoring
-lazy from kudu_storage.cli.node import node
 lazy from kudu_storage.cli.online.cluster import cluster
+lazy from kudu_storage.cli.online.node import node
 lazy from kudu_storage.cli.online.perf import perf
 lazy from kudu_storage.cli.online.privileges import privileges
 lazy from kudu_storage.cli.online.remote_replica import remote_replica

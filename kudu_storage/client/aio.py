@@ -13,51 +13,57 @@ import datetime
 import functools
 from collections.abc import Awaitable, Callable, Generator, Iterable, Mapping, Sequence
 from types import TracebackType
-from typing import Any, Self, cast
+from typing import Any, Final, Self, cast
 
 from kudu_storage._native.base import finalizer
 from kudu_storage._native.rows import ColumnBlock
 from kudu_storage.client.alterer import TableChanges
 from kudu_storage.client.arrow_writes import write_stream
 from kudu_storage.client.base_client import BaseClient
+from kudu_storage.client.blocking_twin import BlockingTwin
 from kudu_storage.client.client import Client as SynchronousClient
 from kudu_storage.client.cluster.cluster import Cluster
 from kudu_storage.client.cluster.consistency import Consistency, ReadLevel, read_level
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.direct_calls import complete
 from kudu_storage.client.cluster.merged_scan import MergedScan
-from kudu_storage.client.cluster.table_scan import TableScan
+from kudu_storage.client.cluster.table_scan import TableScan, time_between_writes
 from kudu_storage.client.cluster.tables import TableInfo
-from kudu_storage.client.direct_writes import DirectWrite
 from kudu_storage.client.locations import TabletServerInfo
-from kudu_storage.client.open_table import ConnectedTable, required_timeout
+from kudu_storage.client.open_table import MAY_BE_OUTDATED, ConnectedTable
 from kudu_storage.client.partitioning import Partitioning
-from kudu_storage.client.refused_rows import outcomes_of
 from kudu_storage.client.scanner import BaseScanner
-from kudu_storage.client.sql_threads import SqlThreads
 from kudu_storage.client.tokens import BaseScanToken, BaseScanTokenBuilder, read_token
 from kudu_storage.common.background.tasks import start_task
 from kudu_storage.common.hybrid_time import hybrid_time_of
 from kudu_storage.common.pacer import Pacer
 from kudu_storage.common.process.event_loop import running_loop
+from kudu_storage.common.process.forks import PerProcess
 from kudu_storage.common.process.weak_members import WeakMembers
 from kudu_storage.common.times import Duration, duration_seconds
 from kudu_storage.errors import InvalidArgument, TabletClosed, WrongLoop
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.async_methods import AsyncScanReads, AsyncTableMethods, ScanProgress
 from kudu_storage.table.atomic_batch import AsyncAtomicBatch as AtomicBatch
-from kudu_storage.table.key_ranges import WantedRange
+from kudu_storage.table.key_ranges import RangeArguments, WantedRange
 from kudu_storage.table.methods import At, with_defaults
 from kudu_storage.table.missing_columns import Columns
+from kudu_storage.table.open_transactions import OPEN_TRANSACTIONS, require_outside_block
 from kudu_storage.table.outcomes import WriteReport
 from kudu_storage.table.result import Row, object_of
 from kudu_storage.table.row_changes import RowChange
 from kudu_storage.table.row_writes import Outcomes, RowRequest
 from kudu_storage.table.write_queue import WriteQueue
 lazy from kudu_storage.client.change_stream import AsyncChangeStream
+lazy from kudu_storage.client.cluster.tablet_calls import expire_rows, statistics
+lazy from kudu_storage.client.staging import TableHost
 lazy from kudu_storage.schema.frames import unrecorded_in_frame
+lazy from kudu_storage.table.async_threads import Threads
+lazy from kudu_storage.table.async_transaction import AsyncTransaction
 lazy from kudu_storage.table.predicates import Predicates
+lazy from kudu_storage.table.transaction import Transaction
 
+_TIMEOUT_S: Final = 30.0
 _closing: set[asyncio.Task[None]] = set()
 
 
@@ -91,7 +97,7 @@ class Client(BaseClient):
         self._loop: asyncio.AbstractEventLoop | None = None         # that start() ran on
         self.write_queues: WeakMembers[WriteQueue] = WeakMembers()     # of its tables
         self._has_failed = False        # An exception is ending its `async with` block.
-        self._sql_threads: SqlThreads | None = None
+        self._twin: BlockingTwin | None = None
         self._new_synchronous: Callable[[], SynchronousClient] = functools.partial(
             SynchronousClient, self.master_addrs, admin_timeout * 1000, rpc_timeout * 1000,
             **{**access, "trusted_certificates": self.settings.trusted_certificates})
@@ -131,15 +137,15 @@ class Client(BaseClient):
         """
         if self._cluster is None or self._loop is None or self._loop.is_closed():
             self._cluster, self.write_queues = None, WeakMembers()       # sockets close with their last reference
-            self._sql_threads = None
+            self._twin = None
             return
         _require_loop(self._loop)
         await asyncio.gather(*(queue.flush(awaits_streams=not self._has_failed) for queue in self.write_queues))
         cluster, self._cluster = self._cluster, None
-        sql_threads, self._sql_threads = self._sql_threads, None
+        twin, self._twin = self._twin, None
         try:
-            if sql_threads is not None:
-                await sql_threads.close()
+            if twin is not None:
+                await twin.close()
         finally:
             if cluster is not None:
                 await cluster.close()
@@ -230,10 +236,14 @@ class Client(BaseClient):
         The arguments and errors are those of the synchronous client. Cancelling the call interrupts the statement, and
         waits until it has stopped.
         """
+        return await self._blocking.sql(query=query, params=params, at=at, strings_as_binary=strings_as_binary,
+                                        writable=writable, dry_run=dry_run, check_first=check_first)
+
+    @property
+    def _blocking(self) -> BlockingTwin:
         cluster = self.cluster
-        self._sql_threads = self._sql_threads or SqlThreads(cluster, self._new_synchronous)
-        return await self._sql_threads.sql(query=query, params=params, at=at, strings_as_binary=strings_as_binary,
-                                           writable=writable, dry_run=dry_run, check_first=check_first)
+        self._twin = self._twin or BlockingTwin(cluster, self._new_synchronous)
+        return self._twin
 
 
 def _require_loop(own: asyncio.AbstractEventLoop | None) -> None:
@@ -257,15 +267,27 @@ class Scanner(BaseScanner["Table"], AsyncScanReads):
     """
 
     def _batches[Batch](self, made_of: Callable[[ColumnBlock], Batch], *, counts: bool = False) -> Batches[Batch]:
-        self._scan = self._new_scan(self.table.client.cluster, counts=counts)
-        return Batches(self._scan, made_of, ScanProgress() if counts else self._new_progress())
+        cluster, info = self.table.client.cluster, self._info
+
+        async def renewed(has_failed: bool) -> TableScan | None:
+            if has_failed:
+                await self.table._has_changed_since(cluster, info)
+            self._follow()
+            return None if self._info is info else new_scan()
+
+        def new_scan() -> TableScan:
+            nonlocal info
+            info, self._scan = self._info, self._new_scan(cluster, counts=counts)
+            return self._scan
+
+        return Batches(new_scan(), made_of, ScanProgress() if counts else self._new_progress(), renewed)
 
     async def count(self) -> int:
         """Return the number of rows of the scan. No row is transferred."""
         return sum([count async for count in self._batches(len, counts=True)])
 
 
-@with_defaults(AsyncTableMethods, timeout=30.0)
+@with_defaults(AsyncTableMethods, timeout=_TIMEOUT_S)
 class Table(ConnectedTable, AsyncTableMethods[Scanner]):
     """An open table, created by Client.table(). Concurrent single-row writes are batched automatically.
 
@@ -275,34 +297,34 @@ class Table(ConnectedTable, AsyncTableMethods[Scanner]):
     client: Client
 
     def __init__(self, client: Client, info: TableInfo) -> None:
-        super().__init__(info)
-        self.client = client
-        self._bind()
+        super().__init__(client, info)
+        self._connect()
 
-    def _bind(self) -> None:
+    def _connect(self) -> None:
         """Write through the client's present connections. Raises TabletClosed, WrongLoop."""
-        cluster, info, default_s = self.client.cluster, self.info, self.client.write_timeout
+        cluster, name, default_s = self.client.cluster, self.info.name, self.client.write_timeout
 
         async def send(operations: RowRequest, timeout_s: float | None, is_given_up: Callable[[], bool]) -> Outcomes:
             timeout_s = default_s if timeout_s is None else timeout_s
             if operations.unrecorded:
                 await self._add_enum_records(cluster, operations.unrecorded, timeout_s)
-            write = DirectWrite(cluster.writer, info, operations, timeout_s, is_given_up)
-            return outcomes_of(info, operations, await complete(write))
+            return await complete(self._direct_write(cluster, operations, timeout_s, is_given_up))
 
-        self._queue = WriteQueue(lambda _: info.empty_batch.empty_copy(), send,
-                                lambda timeout_s: Deadline(timeout_s).expired(f"a write to {info.name}"))
+        self._queue = WriteQueue(self._new_batch, send,
+                                 lambda timeout_s: Deadline(timeout_s).expired(f"a write to {name}"))
         self._cluster, self._loop = cluster, asyncio.get_running_loop()
         self.client.write_queues.add(self._queue)
 
     def _write_queue(self) -> WriteQueue:
+        if OPEN_TRANSACTIONS:
+            require_outside_block(self.id)
         running = asyncio.events._get_running_loop()
         if running is not None and (running is not self._loop or self.client._cluster not in (self._cluster, None)):
-            self._bind()        # the client was started again, or this is the wrong loop
+            self._connect()        # the client was started again, or this is the wrong loop
         return self._queue
 
     async def _write_arrow(self, data: Any, op: str, timeout: Duration | None, error_limit: int) -> WriteReport:
-        cluster, timeout_s = self.client.cluster, required_timeout(timeout, "a write")
+        cluster, timeout_s = self.client.cluster, self._seconds(timeout, "a write")
         if classes := unrecorded_in_frame(data, op, self.info.client_schema):
             await self._add_enum_records(cluster, classes, timeout_s)
         return await write_stream(cluster, self.info, data, op, self._queue, timeout_s=timeout_s,
@@ -312,8 +334,52 @@ class Table(ConnectedTable, AsyncTableMethods[Scanner]):
         return self.scan(change.predicates, change.read.names)._for_change(timeout)._batches(lambda block: block)
 
     async def _with_columns(self, columns: Columns, timeout: Duration | None) -> Self:
-        info = await self._add_missing_columns(self.client.cluster, columns, timeout)
-        return type(self)(self.client, info)._with_consistency(self.consistency)
+        return self._as_altered(await self._add_missing_columns(self.client.cluster, columns, timeout))
+
+    def transaction(self, *, timeout: Duration | None = 30.0) -> AsyncTransaction:
+        """Return a serializable transaction for `async with`. See the synchronous client, and `AsyncTablet`."""
+        transaction = Transaction(self, TableHost(self, self.client._blocking.client), None)
+        return AsyncTransaction(self, transaction, self._threads, self._seconds(timeout, "a transaction"))
+
+    @functools.cached_property
+    def _threads(self) -> PerProcess[Threads]:
+        return PerProcess(Threads)
+
+    def new_table_alterer(self) -> TableAlterer:
+        """Return a TableAlterer that collects alterations of the table."""
+        return TableAlterer(self)
+
+    async def set_history_seconds(self, history_seconds: int | str, *, timeout: Duration | None = 30.0) -> None:
+        """Change the time for which overwritten row versions are kept; -1 means forever."""
+        require_outside_block(self.id)
+        await self._set_history(self.client.cluster, history_seconds, timeout)
+
+    async def expire_rows(self, *, timeout: Duration | None = 30.0) -> int:
+        """Delete the rows that are older than the table's `ttl` now, and return their number."""
+        require_outside_block(self.id)
+        timeout_s = self._seconds(timeout, "an expiry")
+        return await self._repeated(lambda: expire_rows(self.client.cluster, self.info, timeout_s))
+
+    async def stats(self) -> dict[str, Any]:
+        """Return the counts of the tablets' leaders, as the synchronous client does."""
+        return await self._repeated(lambda: statistics(self.client.cluster, self.info, _TIMEOUT_S))
+
+    async def now(self) -> int:
+        """Return a hybrid time after all acknowledged writes and before all later ones."""
+        return await self._repeated(lambda: time_between_writes(self.client.cluster, self.info, _TIMEOUT_S))
+
+    async def sql(self, query: str, *, params: object = None, at: At = None, strings_as_binary: bool = False,
+                  writable: bool = False, dry_run: bool = False, check_first: bool = False) -> Any:
+        """Like `Client.sql()`, but the query knows only this table, and reads it with the table's consistency."""
+        if writable:
+            require_outside_block(self.id)
+        return await self.client._blocking.sql(
+            lambda client: client.table_from(self.info)._with_consistency(self.consistency), query=query, params=params,
+            at=at, strings_as_binary=strings_as_binary, writable=writable, dry_run=dry_run, check_first=check_first)
+
+    def _repeated[Result](self, call: Callable[[], Awaitable[Result]]) -> Awaitable[Result]:
+        """Make a call that does no harm if it is repeated. A node's table repeats it after an alteration."""
+        return call()
 
     async def get(self, key: Any, *, at: At = None, timeout: Duration | None = 30.0, linearizable: bool = False,
                   consistency: Consistency | None = None) -> Row | None:
@@ -326,13 +392,18 @@ class Table(ConnectedTable, AsyncTableMethods[Scanner]):
         return await self._find(keys, at, timeout, read_level(self.consistency, consistency, at, linearizable))
 
     async def get_range(self, lower: Any = None, upper: Any = None, *, after: Any = None, prefix: Any = None,
-                        limit: int | None = None, columns: str | Sequence[str] | None = None, at: At = None,
-                        timeout: Duration | None = 30.0, linearizable: bool = False,
+                        limit: int | None = None, columns: str | Sequence[str] | None = None, descending: bool = False,
+                        at: At = None, timeout: Duration | None = 30.0, linearizable: bool = False,
                         consistency: Consistency | None = None) -> list[Row]:
         """Return the rows of a range of primary keys, in key order, as the synchronous client does."""
         level = read_level(self.consistency, consistency, at, linearizable)
-        keys = self._key_ranges.range_of((lower, upper, after, prefix, limit, columns))
-        return self._key_ranges.rows(keys.names, await self._find_range(keys, at, timeout, level), at is None)
+        arguments = lower, upper, after, prefix, limit, columns, descending
+        return await self._repeated(functools.partial(self._read_range, arguments, at, timeout, level))
+
+    async def _read_range(self, arguments: RangeArguments, at: At, timeout: Duration | None,
+                          level: ReadLevel) -> list[Row]:
+        keys = (ranges := self._keys.ranges).range_of(arguments)
+        return ranges.rows(keys.names, await self._find_range(keys, at, timeout, level), at is None)
 
     async def get_object[Object](self, cls: type[Object], key: Any, *, at: At = None, timeout: Duration | None = 30.0,
                                  linearizable: bool = False, consistency: Consistency | None = None) -> Object | None:
@@ -354,7 +425,7 @@ class Table(ConnectedTable, AsyncTableMethods[Scanner]):
         return await self._range_lookup(self.client.cluster, keys, at, timeout, level)
 
     def scanner(self, *, consistency: Consistency | None = None) -> Scanner:
-        """Create a scanner for the table. `consistency` is as for get(), but a new snapshot always needs a majority."""
+        """Create a scanner for the table. `consistency` is as for get()."""
         return Scanner(self, self._scan_spec(consistency))
 
     def scan(self, where: Predicates | None = None, columns: str | Sequence[str] | None = None,
@@ -384,12 +455,13 @@ class TableAlterer(TableChanges):
         super().__init__(table)
         self._table = table
 
-    async def alter(self) -> Table:
-        """Apply the alterations, and return the table opened with its new schema."""
+    async def alter(self, timeout: Duration | None = None) -> Table:
+        """Apply the alterations, and return the table with its new schema. The timeout defaults to the client's."""
         self._require_changes()
         table, client = self._table, self._table.client
-        await client.cluster.catalog.alter(table.info, self.put, client._deadline())
-        return await client.open_table(table.name, table.id)
+        require_outside_block(table.id)
+        timeout = client._admin_timeout_s if timeout is None else timeout
+        return table._as_altered(await table._alter(client.cluster, self.put, timeout), self._new_name)
 
 
 class ScanToken(BaseScanToken[Table]):
@@ -413,10 +485,14 @@ class Batches[Batch]:
 
     It is not a generator, because a cancelled generator has ended: a caller that retries after a timeout would mistake
     that for the end of the rows. Here the retry gets the next batch.
+
+    `renewed` takes whether the first batch has failed, and returns another scan if the table was altered meanwhile.
     """
 
-    def __init__(self, scan: TableScan, made_of: Callable[[ColumnBlock], Batch], progress: ScanProgress) -> None:
+    def __init__(self, scan: TableScan, made_of: Callable[[ColumnBlock], Batch], progress: ScanProgress,
+                 renewed: Callable[[bool], Awaitable[TableScan | None]]) -> None:
         self._scan, self._made_of, self._progress = scan, made_of, progress
+        self._renewed: Callable[[bool], Awaitable[TableScan | None]] | None = renewed
         self._loop = asyncio.get_running_loop()
         self._is_over = False
         self._pacer = Pacer()
@@ -428,7 +504,7 @@ class Batches[Batch]:
         _require_loop(self._loop)
         if self._pacer.is_due():
             await self._pacer.pause()
-        block = await self._scan.next_batch()
+        block = await (self._scan.next_batch() if self._renewed is None else self._first_batch(self._renewed))
         batch = None if block is None else self._made_of(self._scan.hand_out(block))
         if isinstance(self._scan, MergedScan):
             self._progress.position = self._scan.position()
@@ -436,6 +512,20 @@ class Batches[Batch]:
             self._is_over = True
             raise StopAsyncIteration
         return batch
+
+    async def _first_batch(self, renewed: Callable[[bool], Awaitable[TableScan | None]]) -> ColumnBlock | None:
+        while True:
+            try:
+                block = await self._scan.next_batch()
+            except MAY_BE_OUTDATED:
+                if (scan := await renewed(True)) is None:
+                    raise
+            else:
+                if (scan := await renewed(False)) is None:
+                    self._renewed = None
+                    return block
+            _close(self._loop, self._scan)
+            self._scan = scan
 
     async def aclose(self) -> None:
         """Release the scan on the servers."""

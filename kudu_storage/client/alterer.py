@@ -11,13 +11,14 @@ from kudu_storage.client.open_table import OpenTable
 from kudu_storage.client.partitioning import RangePartition
 from kudu_storage.client.schema import ColumnSpec, KuduType
 from kudu_storage.common.protos import pb
+from kudu_storage.common.times import Duration
 from kudu_storage.errors import KuduInvalidArgument, KuduNotFound, KuduNotSupported
 from kudu_storage.schema.declarations import new_comment
 from kudu_storage.schema.raw_cells import default_cell_of
 from kudu_storage.schema.records import Record
 from kudu_storage.schema.rules import COMPRESSIONS, ENCODINGS
 from kudu_storage.schema.schema import AUTO_INCREMENTING_NAME, ColumnSchema, PartialRow
-from kudu_storage.table.wire_conditions import VERSION_COLUMN
+from kudu_storage.table.column_settings import TTL, VERSION_COLUMN, Ttl
 
 # kudu.master.AlterTableRequestPB.StepType
 _ADD_COLUMN, _DROP_COLUMN, _RENAME_COLUMN, _ALTER_COLUMN, _ADD_RANGE, _DROP_RANGE = range(1, 7)
@@ -116,7 +117,7 @@ class TableChanges:
         self._new_name: str | None = None
         self._owner: str | None = None
         self._comment: str | None = None
-        self._version_column: str | None = None         # empty to remove the setting
+        self._configs: dict[str, str] = {}      # An empty value removes the setting.
         self._steps: list[tuple[int, Any]] = []
 
     def rename(self, table_name: str) -> Self:
@@ -136,7 +137,12 @@ class TableChanges:
 
     def set_version_column(self, name: str | None) -> Self:
         """Set the table's version column, by its name after the other alterations. None removes the setting."""
-        self._version_column = "" if name is None else _text(name)
+        self._configs[VERSION_COLUMN] = "" if name is None else _text(name)
+        return self
+
+    def set_ttl(self, ttl: tuple[str, Duration] | None) -> Self:
+        """Let rows expire, as `Tablet.open()` describes it. None removes the setting. Apache Kudu has none."""
+        self._configs[TTL] = str(Ttl.of(ttl) or "")
         return self
 
     def add_column(self, name: str, type_: KuduType | str | int | None = None, nullable: bool | None = None,
@@ -181,7 +187,7 @@ class TableChanges:
         self._steps.append((_DROP_RANGE, RangePartition(lower_bound, upper_bound, lower_bound_type, upper_bound_type)))
 
     def _require_changes(self) -> None:
-        if not self._steps and {self._new_name, self._owner, self._comment, self._version_column} == {None}:
+        if not self._steps and not self._configs and {self._new_name, self._owner, self._comment} == {None}:
             raise _invalid("No alter steps provided")
 
     def put(self, request: pb.AlterTableRequestPB) -> Sequence[int]:
@@ -190,8 +196,7 @@ class TableChanges:
                              ("new_table_comment", self._comment)):
             if value is not None:
                 setattr(request, field, value)
-        if self._version_column is not None:
-            request.new_extra_configs[VERSION_COLUMN] = self._version_column
+        request.new_extra_configs.update(self._configs)
         features = set()
         schema = self._open.info.client_schema
         columns = {column.name: column for column in self._open.info.schema}

@@ -21,9 +21,8 @@ from kudu_storage.errors import ClusterError, InvalidArgument, KuduNotFound, Wro
 from kudu_storage.schema.comparison import check_version_column
 from kudu_storage.schema.row_values import Leniency
 from kudu_storage.schema.schema import Schema
-from kudu_storage.table.conditions import version_column_in
+from kudu_storage.table.column_settings import VERSION_COLUMN, version_column_in
 from kudu_storage.table.evolution import alterations_to_open, for_a_new_table
-from kudu_storage.table.wire_conditions import VERSION_COLUMN
 lazy from kudu_storage.rpc.certificate_files import Tls
 
 

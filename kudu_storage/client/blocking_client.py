@@ -83,6 +83,10 @@ class BlockingClient(BaseClient):
 class BlockingOpenTable(ConnectedTable):
     client: BlockingClient
 
+    def _fixed(self) -> BlockingOpenTable:
+        """Return the table as it is now, in an object that does not follow later alterations."""
+        return self
+
 
 async def _called[Result](function: Callable[[], Result]) -> Result:
     return function()

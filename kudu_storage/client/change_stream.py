@@ -20,8 +20,9 @@ _closing: set[asyncio.Task[None]] = set()
 
 def _feed_of(table: ConnectedTable, since: str | None, follow: bool, timeout: Duration,
              poll_interval: Duration) -> ChangeFeed:
-    return ChangeFeed(table.client.cluster, table.info, Rounds(table.id, table.name, since, follow=follow),
-                      timeout_s=positive_seconds(timeout, "timeout"),
+    cluster, info = table.client.cluster, table.info
+    rounds = Rounds(info.id, info.name, since, follow=follow, now=lambda: cluster.latest_timestamp + 1)
+    return ChangeFeed(cluster, info, rounds, timeout_s=positive_seconds(timeout, "timeout"),
                       poll_interval_s=positive_seconds(poll_interval, "poll_interval"))
 
 

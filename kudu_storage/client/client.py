@@ -9,7 +9,7 @@ import sys
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
-from typing import Any, Final, NoReturn, Self
+from typing import Any, Final, NoReturn, Self, cast
 
 from kudu_storage._native.rows import ColumnBlock
 from kudu_storage.client.alterer import TableChanges
@@ -17,10 +17,9 @@ from kudu_storage.client.arrow_writes import write_frame
 from kudu_storage.client.blocking_client import BlockingClient, BlockingOpenTable
 from kudu_storage.client.cluster.consistency import Consistency, ReadLevel, read_level
 from kudu_storage.client.cluster.tables import TableInfo
-from kudu_storage.client.direct_writes import DirectWrite
 from kudu_storage.client.locations import Replica, TokenTablet
 from kudu_storage.client.locations import TabletServerInfo as TabletServer
-from kudu_storage.client.open_table import Column, required_timeout
+from kudu_storage.client.open_table import Column
 from kudu_storage.client.operations import (
     BY_KIND,
     Delete,
@@ -34,7 +33,6 @@ from kudu_storage.client.operations import (
     WriteOperation,
 )
 from kudu_storage.client.partitioning import EXCLUSIVE_BOUND, INCLUSIVE_BOUND, Partitioning, RangePartition
-from kudu_storage.client.refused_rows import outcomes_of
 from kudu_storage.client.scanner import RowBatch, Scanner
 from kudu_storage.client.session import KuduError, Session, dropped_error, sessions_of
 from kudu_storage.client.table import _reopened
@@ -43,16 +41,16 @@ from kudu_storage.client.tokens import ScanToken, ScanTokenBuilder, scanner_of
 from kudu_storage.common.hybrid_time import hybrid_time_of
 from kudu_storage.common.process.forks import PerProcess
 from kudu_storage.common.process.process_end import is_clean_exit
-from kudu_storage.common.protos import pb
 from kudu_storage.common.times import Duration
 from kudu_storage.errors import KuduBadStatus
 from kudu_storage.rpc.certificate_files import Tls
 from kudu_storage.schema.records import Record
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.schema import PartialRow, Schema
-from kudu_storage.table.key_ranges import WantedRange
+from kudu_storage.table.key_ranges import RangeArguments, WantedRange
 from kudu_storage.table.methods import At, BlockingTable, with_defaults
 from kudu_storage.table.missing_columns import Columns
+from kudu_storage.table.open_transactions import require_no_transaction
 from kudu_storage.table.outcomes import WriteReport
 from kudu_storage.table.predicates import Predicate
 from kudu_storage.table.result import Row, object_of
@@ -60,16 +58,21 @@ from kudu_storage.table.row_changes import RowChange
 from kudu_storage.table.row_writes import Outcomes, RowRequest, TableBase
 from kudu_storage.table.sql.scannable import Scannable
 lazy from kudu_storage.client.change_stream import TableChangeStream
+lazy from kudu_storage.client.cluster.table_scan import time_between_writes
+lazy from kudu_storage.client.cluster.tablet_calls import expire_rows, statistics
 lazy from kudu_storage.client.dry_run import destination_of
 lazy from kudu_storage.client.scan_source import TableSource
 lazy from kudu_storage.client.sql_ddl import run_ddl
+lazy from kudu_storage.client.staging import TableHost
 lazy from kudu_storage.schema.frames import unrecorded_in_frame
 lazy from kudu_storage.table.changes.iterator import ChangeStream
+lazy from kudu_storage.table.enum_records import require_recordable
 lazy from kudu_storage.table.predicates import Predicates
 lazy from kudu_storage.table.sql.connection import Database, SqlConnection
 lazy from kudu_storage.table.sql.ddl import DdlResult, Listing, Statement
 lazy from kudu_storage.table.sql.lost_effects import run_alone
 lazy from kudu_storage.table.sql.source import Source, Target
+lazy from kudu_storage.table.transaction import Transaction
 
 ENCRYPTION_OPTIONAL, ENCRYPTION_REQUIRED_REMOTE, ENCRYPTION_REQUIRED = range(3)
 FLUSH_AUTO_SYNC, FLUSH_AUTO_BACKGROUND, FLUSH_MANUAL = "sync", "background", "manual"
@@ -242,11 +245,6 @@ class Client(BlockingClient):
         """Return a TableAlterer that collects alterations of the table."""
         return TableAlterer(table)
 
-    def alter_table(self, table: Table, fill: Callable[[pb.AlterTableRequestPB], Sequence[int]]) -> Table:
-        """Send an AlterTable request and reopen the table. For internal use by TableAlterer.alter()."""
-        self._admin(lambda deadline: self.cluster.catalog.alter(table.info, fill, deadline))
-        return self.open_table(table.name, table.id)
-
     # -- rows ----------------------------------------------------------------------------------------------------------
     def new_session(self, flush_mode: str | int = "manual", timeout_ms: int = 5000, *, atomic: bool = False,
                     **kwargs: Any) -> Session:
@@ -300,10 +298,10 @@ class Client(BlockingClient):
                          check_first=check_first)
 
     def _sql(self, query: str, params: object, at: int | datetime.datetime | None, strings_as_binary: bool,
-             **options: Any) -> Any:
+             table: Table | None = None, **options: Any) -> Any:
         timestamp = None if at is None else hybrid_time_of(at)
         database = self._database.get()
-        return run_alone(database, _SqlCatalog(self), query, params, timestamp, strings_as_binary, **options)
+        return run_alone(database, _SqlCatalog(self, table), query, params, timestamp, strings_as_binary, **options)
 
     def duckdb(self, *, at: int | datetime.datetime | None = None, strings_as_binary: bool = False,
                writable: bool = False, dry_run: bool = False, check_first: bool = False) -> SqlConnection:
@@ -324,6 +322,9 @@ class Client(BlockingClient):
 class Table(BlockingOpenTable, BlockingTable[Scanner, WriteOperation], Scannable):
     """An open table, created by Client.table(). Open it again to see later alterations.
 
+    Once another table has its name, as after a restored one was swapped in, its reads and writes raise KuduNotFound.
+    Servers of Apache Kudu cannot tell it that.
+
     `table["name"]` returns a column, from which predicates are built. A pickled table is opened again by its ID
     where it is loaded, with the default consistency and the same client settings, except a JWT.
 
@@ -334,10 +335,6 @@ class Table(BlockingOpenTable, BlockingTable[Scanner, WriteOperation], Scannable
     """
 
     client: Client
-
-    def __init__(self, client: Client, info: TableInfo) -> None:
-        super().__init__(info)
-        self.client = client
 
     @property
     def parent(self) -> Client:
@@ -360,28 +357,64 @@ class Table(BlockingOpenTable, BlockingTable[Scanner, WriteOperation], Scannable
     def _new_operation(self, kind: RowOp, record: Record, expect: Mapping[str, Any] | None = None) -> WriteOperation:
         return BY_KIND[kind](self, record, expect)
 
+    def transaction(self, *, timeout: Duration | None = 30.0) -> Transaction:
+        """Return a serializable transaction for a `with` block, as `Tablet.transaction()` does.
+
+        Its rows must be in one tablet, whose other writers wait during the block. They go on three seconds after this
+        process has died. A transaction that they or a new leader have overtaken raises TransactionAborted.
+        Apache Kudu has no such transactions.
+
+        Args:
+            timeout: Seconds to wait for other writers and for a leader. Each later request has 30 seconds.
+        """
+        return Transaction(self, TableHost(self, lambda: self.client), self._seconds(timeout, "a transaction"))
+
     def _record_enums(self, classes: Sequence[type], timeout: Duration | None = None) -> None:
+        require_recordable(self.id, self.info.schema, classes)
         client = self.client
-        timeout_s = client._admin_timeout_s if timeout is None else required_timeout(timeout, "a write")
+        timeout_s = client._admin_timeout_s if timeout is None else self._seconds(timeout, "a write")
         client.run(self._add_enum_records(client.cluster, classes, timeout_s))
 
     def _write_operations(self, operations: RowRequest, timeout: Duration | None) -> Outcomes:
-        timeout_s = required_timeout(timeout, "a write")
+        require_no_transaction(self.info.id)
+        timeout_s = self._seconds(timeout, "a write")
         if operations.unrecorded:
             self._record_enums(operations.unrecorded, timeout_s)
-        call = DirectWrite(self.client.cluster.writer, self.info, operations, timeout_s)
-        return outcomes_of(self.info, operations, self.client._run_direct(call))
+        return self.client._run_direct(self._direct_write(self.client.cluster, operations, timeout_s))
 
     def _write_arrow(self, data: Any, op: str, timeout: Duration | None, error_limit: int) -> WriteReport:
+        require_no_transaction(self.id)
         if classes := unrecorded_in_frame(data, op, self.info.client_schema):
             self._record_enums(classes, timeout)
-        return write_frame(self.client, self.info, data, op, timeout_s=required_timeout(timeout, "a write"),
+        return write_frame(self.client, self.info, data, op, timeout_s=self._seconds(timeout, "a write"),
                            error_limit=error_limit)
 
     def _with_columns(self, columns: Columns, timeout: Duration | None) -> Self:
-        client = self.client
-        info = client.run(self._add_missing_columns(client.cluster, columns, timeout))
-        return type(self)(client, info)._with_consistency(self.consistency)
+        require_no_transaction(self.id)
+        return self._as_altered(self.client.run(self._add_missing_columns(self.client.cluster, columns, timeout)))
+
+    def new_table_alterer(self) -> TableAlterer:
+        """Return a TableAlterer that collects alterations of the table."""
+        return TableAlterer(self)
+
+    def set_history_seconds(self, history_seconds: int | str, *, timeout: Duration | None = 30.0) -> None:
+        """Change the time for which overwritten row versions are kept; -1 means forever."""
+        require_no_transaction(self.id)
+        self.client.run(self._set_history(self.client.cluster, history_seconds, timeout))
+
+    def expire_rows(self, *, timeout: Duration | None = 30.0) -> int:
+        """Delete the rows that are older than the table's `ttl` now, and return their number. See `set_ttl()`."""
+        require_no_transaction(self.id)
+        timeout_s = self._seconds(timeout, "an expiry")
+        return self._repeated(lambda: self.client.run(expire_rows(self.client.cluster, self.info, timeout_s)))
+
+    def stats(self) -> dict[str, Any]:
+        """Return the counts of the tablets' leaders under "tablets", and their sums. Apache Kudu has none."""
+        return self._repeated(lambda: self.client.run(statistics(self.client.cluster, self.info, _TIMEOUT_S)))
+
+    def _repeated[Result](self, call: Callable[[], Result]) -> Result:
+        """Make a call that does no harm if it is repeated. A node's table repeats it after an alteration."""
+        return call()
 
     def _scan_keys(self, change: RowChange, timeout: Duration | None) -> Scanner:
         return self.scan(change.predicates, change.read.names)._for_change(timeout)
@@ -411,21 +444,25 @@ class Table(BlockingOpenTable, BlockingTable[Scanner, WriteOperation], Scannable
                  consistency: Consistency | None = None) -> list[Row | None]:
         """Like get(), for several keys: return a row or None for each, in the order given.
 
-        All tablets are asked at the same time. Their rows are from one snapshot only if `at` is given.
+        All tablets are asked at the same time. Their rows are from one snapshot, unless the read is local.
         """
         return self._find(keys, at, timeout, read_level(self.consistency, consistency, at, linearizable))
 
     def get_range(self, lower: Any = None, upper: Any = None, *, after: Any = None, prefix: Any = None,
-                  limit: int | None = None, columns: str | Sequence[str] | None = None, at: At = None,
-                  timeout: Duration | None = 30.0, linearizable: bool = False,
+                  limit: int | None = None, columns: str | Sequence[str] | None = None, descending: bool = False,
+                  at: At = None, timeout: Duration | None = 30.0, linearizable: bool = False,
                   consistency: Consistency | None = None) -> list[Row]:
         """Return the rows of a range of primary keys, in key order, as `Tablet.get_range()` does.
 
         The last four arguments are those of get(). The rows are from one snapshot, unless the read is local.
         """
         level = read_level(self.consistency, consistency, at, linearizable)
-        keys = self._key_ranges.range_of((lower, upper, after, prefix, limit, columns))
-        return self._key_ranges.rows(keys.names, self._find_range(keys, at, timeout, level), at is None)
+        arguments = lower, upper, after, prefix, limit, columns, descending
+        return self._repeated(partial(self._read_range, arguments, at, timeout, level))
+
+    def _read_range(self, arguments: RangeArguments, at: At, timeout: Duration | None, level: ReadLevel) -> list[Row]:
+        keys = (ranges := self._keys.ranges).range_of(arguments)
+        return ranges.rows(keys.names, self._find_range(keys, at, timeout, level), at is None)
 
     def get_object[Object](self, cls: type[Object], key: Any, *, at: At = None, timeout: Duration | None = 30.0,
                            linearizable: bool = False, consistency: Consistency | None = None) -> Object | None:
@@ -445,7 +482,7 @@ class Table(BlockingOpenTable, BlockingTable[Scanner, WriteOperation], Scannable
         return self.client.run(self._range_lookup(self.client.cluster, keys, at, timeout, level))
 
     def scanner(self, *, consistency: Consistency | None = None) -> Scanner:
-        """Create a scanner for the table. `consistency` is as for get(), but a new snapshot always needs a majority."""
+        """Create a scanner for the table. `consistency` is as for get()."""
         return Scanner(self, self._scan_spec(consistency))
 
     def scan(self, where: Predicates | None = None, columns: str | Sequence[str] | None = None,
@@ -458,12 +495,23 @@ class Table(BlockingOpenTable, BlockingTable[Scanner, WriteOperation], Scannable
         scanner = Scanner(self, self._scan_spec(consistency, at))
         return (scanner if at is None else scanner.set_snapshot(hybrid_time_of(at))).count()
 
+    def now(self) -> int:
+        """Return a hybrid time after all acknowledged writes and before all later ones, for `at` and `set_diff()`."""
+        return self._repeated(lambda: self.client.run(time_between_writes(self.client.cluster, self.info, _TIMEOUT_S)))
+
+    def sql(self, query: str, *, params: object = None, at: At = None, strings_as_binary: bool = False,
+            writable: bool = False, dry_run: bool = False, check_first: bool = False) -> Any:
+        """Like `Client.sql()`, but the query knows only this table, and reads it with the table's consistency."""
+        return self.client._sql(query, params, at, strings_as_binary, self, writable=writable, dry_run=dry_run,
+                                check_first=check_first)
+
     def changes(self, since: str | None = None, *, follow: bool = True, timeout: Duration = 30.0,
                 poll_interval: Duration = 0.5) -> ChangeStream:
         """Return the table's change stream: upserted rows, deleted keys, DDL and checkpoints.
 
         Args:
             since: The checkpoint to continue from. Without one, the stream begins with a snapshot of the table.
+                With "now", it has the changes after this call.
             follow: Whether to wait for further changes. Otherwise the stream ends once it has caught up.
             timeout: The timeout for each batch and each lookup, in seconds. It does not limit the wait for changes.
             poll_interval: How often servers that cannot wake the stream are scanned, in seconds.
@@ -480,13 +528,10 @@ class Table(BlockingOpenTable, BlockingTable[Scanner, WriteOperation], Scannable
         return ScanTokenBuilder(self)
 
     def _scan_source(self) -> Source:
-        return TableSource(self)
-
-    def _frame_source(self) -> Source:
-        return TableSource(self, is_local=self.consistency == "local")
+        return TableSource(self._fixed(), is_local=self.consistency == "local")
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return _reopened, (self.client.settings, self.name, self.id)
+        return _reopened, (self.client.settings, self._opened_as, self.id)
 
     def __copy__(self) -> Table:
         return type(self)(self.client, self.info)._with_consistency(self.consistency)
@@ -499,29 +544,35 @@ class TableAlterer(TableChanges):
         super().__init__(table)
         self._table = table
 
-    def alter(self) -> Table:
-        """Apply the alterations, and return the table opened with its new schema.
+    def alter(self, timeout: Duration | None = None) -> Table:
+        """Apply the alterations, and return the table with its new schema. The timeout defaults to the client's.
 
         If the response is lost, the call may raise even though the table was altered. Open the table again then.
         """
         self._require_changes()
-        return self._table.client.alter_table(self._table, self.put)
+        table, client = self._table, self._table.client
+        require_no_transaction(table.id)
+        timeout = client._admin_timeout_s if timeout is None else timeout
+        return table._as_altered(client.run(table._alter(client.cluster, self.put, timeout)), self._new_name)
 
 
 class _SqlCatalog:
-    """A cluster's tables as the sources and targets of SQL statements. Implements query.source.WritableCatalog."""
+    """A cluster's tables, or only `table`, as the sources and targets of SQL statements. Implements WritableCatalog."""
 
-    def __init__(self, client: Client) -> None:
-        self._client = client
+    def __init__(self, client: Client, table: Table | None = None) -> None:
+        self._client, self._table = client, table
 
     def names(self) -> Sequence[str]:
-        return self._client.list_tables()
+        return self._client.list_tables() if self._table is None else [self._table._opened_as]
 
     def open(self, name: str) -> Source:
-        return TableSource(self._client.table(name))
+        return self._opened(name)._scan_source()
+
+    def _opened(self, name: str) -> Table:
+        return Table(self._client, self._client.table(name).info.unbound) if self._table is None else self._table
 
     def open_for_writing(self, name: str) -> Target:
-        client, table = self._client, self._client.table(name)
+        client, table = self._client, cast("Table", self._opened(name)._fixed())
         return Target(table, _TIMEOUT_S, TableSource(table), partial(table.apply_arrow, on_error="collect"),
                       lambda op: client.run(destination_of(client.cluster, table.info, op, _TIMEOUT_S)))
 

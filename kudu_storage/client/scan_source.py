@@ -35,7 +35,7 @@ _ESTIMATE_TIMEOUT_S: Final = 2.0
 class TableSource:
     """Implements query.source.Source for a table, or for one of its tablets. It can be pickled.
 
-    With `is_local`, a scan reads the latest rows of any replica, unless its query has a snapshot or needs an order.
+    With `is_local`, a scan reads the latest rows of any replica, or a snapshot that those have if it needs one.
     """
 
     def __init__(self, table: BlockingOpenTable, tablet_id: str | None = None, *, is_local: bool = False) -> None:
@@ -63,7 +63,8 @@ class TableSource:
     def _scan(self, columns: Sequence[str], predicates: Sequence[Predicate], limit: int | None,
               rankings: Sequence[Ranking], at: ReadPoint) -> Iterator[ColumnBlock]:
         spec = ScanSpec(self.schema.project(columns), tuple(predicates), read_mode=AT_SNAPSHOT, limit=limit,
-                        batch_bytes=_BATCH_BYTES, rankings=rankings, by_key=self.table_id in at.ordered)
+                        batch_bytes=_BATCH_BYTES, rankings=rankings, by_key=self.table_id in at.ordered,
+                        level=self._level)
         if len(rankings) == 1 and not spec.doubtful(self.schema) \
                 and key_direction(self.schema, predicates, rankings[0]) == "ascending":
             # Kudu's servers ignore rankings, but can do this.
@@ -73,7 +74,7 @@ class TableSource:
     def _open(self, spec: ScanSpec, at: ReadPoint) -> ScanPass:
         with at.lock:
             first, asked, client = None, [], self._table.client
-            if at.timestamp is None:        # The query may go on to tablets that this scan does not read.
+            if at.timestamp is None and not spec.is_local:      # The query may go on to other tablets.
                 client.run(_read_all_clocks(client, spec.timeout_s))
             while at.timestamp is None and (asked := self._cached_tablets(spec) or self._tablets(spec)):
                 # The first server chooses the snapshot. Other tablets wait for that, so a long scan gets a probe.
@@ -122,6 +123,8 @@ class TableSource:
                 for one in self._tablets(ScanSpec(self.schema, tuple(predicates), level=self._level))]
 
     def estimate_rows(self) -> int | None:
+        if self._level is ReadLevel.LOCAL:
+            return None
         client, table_id, now = self._table.client, self._table.id, time.monotonic()
         estimates = client._row_estimates
         valid_until, row_count = estimates.get(table_id, (now, None))
@@ -134,7 +137,7 @@ class TableSource:
 
 def _probe_for(spec: ScanSpec) -> ScanSpec:
     """Return a scan of one cell. One without columns would count rows, which needs the privilege to read them all."""
-    return ScanSpec(spec.columns.project(spec.columns.names[:1]), read_mode=AT_SNAPSHOT, limit=1)
+    return ScanSpec(spec.columns.project(spec.columns.names[:1]), read_mode=AT_SNAPSHOT, limit=1, level=spec.level)
 
 
 def _may_begin_alone(spec: ScanSpec, tablets: Sequence[Tablet]) -> bool:

@@ -21,6 +21,7 @@ from kudu_storage._native.rows import ArrowStream, ColumnBlock
 from kudu_storage.client.blocking_client import BlockingOpenTable
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.cluster import Cluster
+from kudu_storage.client.cluster.consistency import ReadLevel
 from kudu_storage.client.cluster.merged_scan import MergedScan
 from kudu_storage.client.cluster.table_scan import AT_ONCE, TableScan
 from kudu_storage.client.cluster.tablet_scan import (
@@ -35,28 +36,28 @@ from kudu_storage.client.cluster.tablet_scan import (
 )
 from kudu_storage.client.cluster.tablets import Tablet
 from kudu_storage.client.locations import TabletServerInfo
-from kudu_storage.client.open_table import OpenTable, required_timeout
+from kudu_storage.client.open_table import MAY_BE_OUTDATED, OpenTable
 from kudu_storage.client.scan_pass import ScanPass, scanner_closed
 from kudu_storage.common.arguments import bounded
-from kudu_storage.common.hybrid_time import TIMESTAMP_MAX, from_micros
+from kudu_storage.common.hybrid_time import TIMESTAMP_MAX, from_micros, hybrid_time_of
 from kudu_storage.common.process.weak_members import WeakMembers
 from kudu_storage.common.times import Duration
 from kudu_storage.errors import ClusterError, InvalidArgument, KuduNotFound, WrongType
-from kudu_storage.schema.declarations import position_of_field
 from kudu_storage.schema.keys import encoded_key_of
 from kudu_storage.schema.origins import Source
 from kudu_storage.schema.plain_values import NO_ZONE, ZONE_ADVICE, is_local_time_utc
 from kudu_storage.schema.records import Record
 from kudu_storage.schema.row_values import Leniency
-from kudu_storage.schema.schema import BoundRow, PartialRow, Schema
+from kudu_storage.schema.schema import BoundRow, PartialRow, Schema, with_deleted_column
 from kudu_storage.table.methods import ScanReads
-from kudu_storage.table.predicates import Predicates, predicates_in
-from kudu_storage.table.result import DtypeBackend, ScanResult, pandas_frame
+from kudu_storage.table.predicates import Predicate, Predicates, predicates_in
+from kudu_storage.table.result import DtypeBackend, Row, ScanResult, pandas_frame
 from kudu_storage.table.scan_position import ScanPosition, not_ordered
 
 # Listed in the order of kudu-python's numbers.
 READ_MODES: Final = {"latest": LATEST, "snapshot": AT_SNAPSHOT, "read_your_writes": YOUR_WRITES}
 SELECTIONS: Final = {"leader": LEADER_ONLY, "closest": CLOSEST_REPLICA, "first": FIRST_REPLICA}
+_DELETED: Final = "is_deleted"
 _EPOCH: Final = datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC)
 
 
@@ -64,8 +65,26 @@ class ScanSettings[TableT: OpenTable]:
     """The settings shared by scanners and scan token builders. Each setter returns this object."""
 
     def __init__(self, table: TableT) -> None:
-        self.table = table
-        self._spec = ScanSpec(table.info.client_schema)
+        self.table, self._info = table, table.info
+        self._spec = ScanSpec(self._info.client_schema)
+
+    def _follow(self) -> bool:
+        """Move to the present columns of a table that has followed an alteration. Returns whether there was one."""
+        table, before, spec = self.table, self._info, self._spec
+        if (info := table.info) is before or (info.id, info.mark) == (before.id, before.mark):
+            return False
+        names = [table._column(table._present_name(name), _unknown_column).name for name in spec.columns.names] \
+            if spec.columns is not before.client_schema else None
+        self._info, self._spec = info, replace(
+            spec, columns=info.client_schema if names is None else info.client_schema.project(names),
+            predicates=tuple(map(self._checked, spec.predicates)))
+        return True
+
+    def _checked(self, predicate: Predicate) -> Predicate:
+        table = self.table
+        predicate = predicate.on(table._column(table._present_name(predicate.column), _unknown_column).name)
+        predicate.require_same_type(table.info.schema)
+        return predicate
 
     def _set(self, **fields: Any) -> Self:
         self._require_not_open()
@@ -77,12 +96,7 @@ class ScanSettings[TableT: OpenTable]:
 
     def add_predicate(self, pred: Predicates) -> Self:
         """Add a predicate. A row must match all predicates that were added."""
-        found = tuple(predicates_in(pred))
-        for one in found:
-            if self.table.info.schema.find(one.column) is None:
-                raise _unknown_column(one.column)
-            one.require_same_type(self.table.info.schema)
-        return self._set(predicates=self._spec.predicates + found)
+        return self._set(predicates=(*self._spec.predicates, *map(self._checked, predicates_in(pred))))
 
     def add_predicates(self, preds: Iterable[Predicates]) -> Self:
         """Add several predicates. A row must match all of them."""
@@ -93,12 +107,8 @@ class ScanSettings[TableT: OpenTable]:
     def set_projected_column_names(self, names: str | Sequence[str]) -> Self:
         """Read only these columns, in this order. An empty list yields rows without columns."""
         chosen = [names] if isinstance(names, str) else list(names)
-        schema = self.table.info.client_schema
-        for place, name in enumerate(chosen):
-            if (position := position_of_field(schema, name)) is None:
-                raise _unknown_column(name)
-            chosen[place] = schema.columns[position].name
-        return self._set(columns=schema.project(chosen))
+        columns = [self.table._column(name, _unknown_column).name for name in chosen]
+        return self._set(columns=self.table.info.client_schema.project(columns))
 
     def set_projected_column_indexes(self, indexes: Sequence[int]) -> Self:
         """Read only the columns at these positions, in this order."""
@@ -187,13 +197,18 @@ class BaseScanner[TableT: OpenTable](ScanSettings[TableT]):
 
     def _source(self) -> Source:
         is_latest = not self._spec.snapshot or self._has_own_snapshot or self._resumed is not None
-        return Source.of(self.table.id, self.table.schema, is_latest)
+        return Source.of(self._info.id, self._info.schema, is_latest)
 
     def set_limit(self, limit: int) -> Self:
         """Return at most `limit` rows."""
-        if limit <= 0:
-            raise ValueError("Limit must be positive.")
-        return self._set(limit=int(limit))
+        return self._set(limit=self.table._limit(limit))
+
+    def set_diff(self, since: int | datetime.datetime, until: int | datetime.datetime | None = None) -> Self:
+        """Return the rows that changed from `since` up to `until`, as a tablet does. Apache Kudu is refused."""
+        if self._info.schema.find(_DELETED) is not None:
+            raise InvalidArgument(f"a diff scan adds a column named {_DELETED}, but the table already has one")
+        end = None if until is None else hybrid_time_of(until)
+        return self.ordered()._set(since=hybrid_time_of(since), snapshot=end)
 
     def ordered(self, *, descending: bool = False) -> Self:
         """Return the rows of the whole table in primary key order, from one snapshot. The scan is fault-tolerant.
@@ -217,21 +232,24 @@ class BaseScanner[TableT: OpenTable](ScanSettings[TableT]):
         """
         found = ScanPosition(position)
         found.require_signed_with(self.table.id)
-        found.require_key_of(self.table.schema)
+        found.require_key_of(self._info.schema)
         snapshot = bounded(found.snapshot, "the scan position's snapshot", 0, TIMESTAMP_MAX) or None
         self.ordered(descending=self._spec.descending or found.is_descending)
         self._resumed = found
-        return self._set(after=found.last_key, snapshot=self._spec.snapshot or snapshot)
+        return self._set(after=found.last_key, snapshot=self._spec.snapshot or snapshot, since=found.since)
 
     def _new_scan(self, cluster: Cluster, *, counts: bool = False) -> TableScan:
         spec, resumed = self._spec, self._resumed
         if resumed is not None:
             resumed.require_same_scan(has_same_snapshot=resumed.snapshot in (0, spec.snapshot),
                                       is_descending=spec.descending)
-        if counts:
-            spec = replace(spec, columns=spec.columns.project([]))
+        if counts or spec.since is not None:
+            spec = replace(spec, columns=self._shown(spec.columns.project([]) if counts else spec.columns))
         kind = MergedScan if spec.merges and not counts else TableScan
-        return kind(cluster, self.table.info, spec, tablets=self._tablets)
+        return kind(cluster, self._info, spec, tablets=self._tablets)
+
+    def _shown(self, columns: Schema) -> Schema:
+        return columns if self._spec.since is None else with_deleted_column(columns, _DELETED)
 
     def set_timeout_ms(self, ms: int) -> Self:
         """Set the timeout for fetching each batch, in milliseconds."""
@@ -244,11 +262,11 @@ class BaseScanner[TableT: OpenTable](ScanSettings[TableT]):
     @property
     def schema(self) -> Schema:
         """The schema of the rows that the scan returns."""
-        return self._spec.columns
+        return self._shown(self._spec.columns)
 
     def get_projection_schema(self) -> Schema:
         """Return the schema of the rows that the scan returns."""
-        return self._spec.columns
+        return self.schema
 
     def get_current_server(self) -> TabletServerInfo:
         """Return the tablet server that sent the last batch, or on which the scan was opened."""
@@ -262,8 +280,9 @@ class BaseScanner[TableT: OpenTable](ScanSettings[TableT]):
 
     def _for_change(self, timeout: Duration | None) -> Self:
         """Read the keys for a change by predicate, from the leaders, which have all acknowledged writes."""
-        timeout_s = required_timeout(timeout, "a change by predicate")
-        return self.set_fault_tolerant()._set(selection=LEADER_ONLY, timeout_s=timeout_s, needs_all_ranges=True)
+        timeout_s = self.table._seconds(timeout, "a change by predicate")
+        return self.set_fault_tolerant()._set(selection=LEADER_ONLY, timeout_s=timeout_s, needs_all_ranges=True,
+                                              level=ReadLevel.CONFIRMED)
 
 
 class Scanner(BaseScanner[BlockingOpenTable], ScanReads):
@@ -324,8 +343,17 @@ class Scanner(BaseScanner[BlockingOpenTable], ScanReads):
 
     def _open_pass(self, is_read_whole: bool, counts: bool = False) -> ScanPass:
         client = self.table.client
-        scan_pass = ScanPass(client, self._new_scan(client.cluster, counts=counts))
-        scan_pass.open(is_read_whole=is_read_whole)
+        while True:
+            scan_pass = ScanPass(client, self._new_scan(client.cluster, counts=counts))
+            try:
+                scan_pass.open(is_read_whole=is_read_whole)
+            except MAY_BE_OUTDATED:
+                if not (client.run(self.table._has_changed_since(client.cluster, self._info)) and self._follow()):
+                    raise
+                continue
+            if not self._follow():
+                break
+            scan_pass.close()
         self._passes.add(scan_pass)
         if self._spec.read_mode == AT_SNAPSHOT:
             self._has_own_snapshot |= not self._spec.snapshot
@@ -467,7 +495,7 @@ class Scanner(BaseScanner[BlockingOpenTable], ScanReads):
     def __copy__(self) -> Scanner:
         """Return an unopened scanner with the same settings."""
         made = Scanner(self.table, self._spec, self._tablets)
-        made._resumed = self._resumed
+        made._resumed, made._info = self._resumed, self._info
         return made
 
     def __enter__(self) -> Self:
@@ -479,12 +507,26 @@ class Scanner(BaseScanner[BlockingOpenTable], ScanReads):
     # -- columns -------------------------------------------------------------------------------------------------------
     def to_arrow(self) -> ScanResult:
         """Return all remaining rows in memory, in a form that any Arrow library can read."""
-        return ScanResult(self._spec.columns, self._read_all(lambda block: [block]), self._source())
+        blocks = self._read_all(lambda block: [block])
+        return ScanResult(self.schema, blocks, self._source())
+
+    def rows(self) -> Iterator[Row]:
+        """Iterate as over the scanner itself, but yield tuples that can also be indexed by column name."""
+        self._fix_columns()
+        return super().rows()
+
+    def _fix_columns(self) -> None:
+        """Before the columns of a scan that has not begun are shown, let them follow the table for the last time."""
+        if self._scan is None:
+            fixed = self.table._fixed()
+            self._follow()
+            self.table = fixed
 
     def __arrow_c_stream__(self, requested_schema: object = None) -> object:
         """The rows that are left, batch by batch, as they are asked for."""
         self._require_rows_unread()
-        return ArrowStream(self._spec.columns, self._streamed()).__arrow_c_stream__(requested_schema)
+        self._fix_columns()
+        return ArrowStream(self.schema, self._streamed()).__arrow_c_stream__(requested_schema)
 
     def _streamed(self) -> Iterator[ColumnBlock]:
         """Claims nothing before the first block is wanted: DuckDB opens streams only to learn the schema."""

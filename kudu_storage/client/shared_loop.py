@@ -5,6 +5,7 @@ runs the loop until its own result is ready. Threads that call meanwhile wait fo
 
 - At most one thread runs the loop. `_driver` says which, and changes only under `_state`.
 - A caller returns when its own work is done, even if another thread drove the loop until then.
+- A thread is woken only for its own work, or to drive next, so a call costs the same however many threads wait.
 - A signal handler runs only while its thread holds neither the loop nor a lock: the thread releases the loop first. So
   a handler may call the client, or wait for threads that do. If it raises, the caller's work is cancelled, and has
   ended before the exception propagates.
@@ -30,7 +31,7 @@ from kudu_storage.errors import CalledWithin, RpcError
 from kudu_storage.rpc.connection import Reply
 from kudu_storage.rpc.event_loop import EventLoop
 
-# Whether some work is done. Whatever makes it true calls SharedLoop._notify() afterwards.
+# Whether some work is done. Whatever makes it true calls SharedLoop._notify() with it afterwards.
 type _Condition = Callable[[], bool]
 _PAUSE_S: Final = 0.002     # After such a pause, a server may have closed its connection.
 
@@ -41,7 +42,7 @@ class _Job[Result]:
     __slots__ = ("_error", "_has_ended", "_notify", "_result", "_task", "_work", "is_submitted")
     _result: Result
 
-    def __init__(self, work: Coroutine[Any, Any, Result] | None, notify: Callable[[], None]) -> None:
+    def __init__(self, work: Coroutine[Any, Any, Result] | None, notify: Callable[[_Condition], None]) -> None:
         self._work, self._notify = work, notify
         self.is_submitted = self._has_ended = False
         self._task: asyncio.Task[Result] | None = None
@@ -83,7 +84,7 @@ class _Job[Result]:
 
     def _end(self) -> None:
         self._task, self._has_ended = None, True
-        self._notify()
+        self._notify(self.is_done)
 
 
 class _DirectJobs:
@@ -112,7 +113,7 @@ class _DirectJob[Result](_Job[Result]):
 
     __slots__ = ("_call", "_direct", "_unsent")
 
-    def __init__(self, call: DirectCall[Result], direct: _DirectJobs, notify: Callable[[], None]) -> None:
+    def __init__(self, call: DirectCall[Result], direct: _DirectJobs, notify: Callable[[_Condition], None]) -> None:
         super().__init__(None, notify)
         self._call, self._direct = call, direct
         self._unsent: asyncio.TimerHandle | None = None
@@ -185,7 +186,9 @@ class SharedLoop:
         self._loop = EventLoop()
         self._direct = _DirectJobs(self._loop)
         self._state = threading.RLock()                 # the garbage collector may close the loop within any step
-        self._waiting: list[threading.Lock] = []        # one for each waiting thread, released on a change
+        # Each waiting thread waits for a lock. These are by its work, and in the order in which the threads may drive.
+        self._waiting: dict[_Condition | None, list[threading.Lock]] = {}
+        self._successors: dict[threading.Lock, bool] = {}       # with whether it is the main thread's
         self._driver: int | None = None                 # threading.get_ident() of the thread that runs the loop
         self._has_signal = False                        # a handler waits for the driver to give the loop up
         self._unwatched: set[_Condition] = set()        # of work that no caller drives the loop for
@@ -221,7 +224,7 @@ class SharedLoop:
         with uninterrupted:
             self._releases_sockets = False
             future = asyncio.run_coroutine_threadsafe(work, self._loop)
-            future.add_done_callback(self._notify)
+            future.add_done_callback(lambda ended: self._notify(ended.done))
             with suppress(RuntimeError):
                 self._watch(future.done)
         return future
@@ -245,11 +248,12 @@ class SharedLoop:
         self.run(self._end(last))
         while not self._loop.is_closed():
             with uninterrupted:
-                self._wait_while(lambda: self._driver is not None)
+                self._wait_while(lambda: self._driver is not None, None, may_drive=True)
                 with self._state:
                     if self._driver is None:
                         self._loop.close()
-                        self._wake_waiters()
+                        for work in list(self._waiting):
+                            self._wake(work)
 
     async def _end(self, last: Callable[[], Coroutine[Any, Any, None]] | None) -> None:
         for job in list(self._direct.jobs):
@@ -287,15 +291,20 @@ class SharedLoop:
 
     def _wait_until(self, is_done: _Condition) -> None:
         """Drive the loop whenever no other thread does. Raises RuntimeError if the loop is closed first."""
-        while not is_done():
-            with uninterrupted:
-                if self._loop.is_closed():
-                    raise RuntimeError("the client's event loop is closed")
-                if not self._loop.can_run_here():
-                    self._watch(is_done)
-                    self._wait_while(lambda: not is_done() and not self._loop.is_closed())
-                elif not self._drive(is_done):
-                    self._wait_while(lambda: self._driver is not None and not is_done())
+        try:
+            while not is_done():
+                with uninterrupted:
+                    if self._loop.is_closed():
+                        raise RuntimeError("the client's event loop is closed")
+                    if not self._loop.can_run_here():
+                        self._watch(is_done)
+                        self._wait_while(lambda: not is_done() and not self._loop.is_closed(), is_done, may_drive=False)
+                    elif not self._drive(is_done):
+                        self._wait_while(lambda: self._driver is not None and not is_done(), is_done, may_drive=True)
+        finally:
+            if self._successors and self._driver is None:       # This thread may have been woken to drive.
+                with uninterrupted, self._state:
+                    self._wake_successor()
 
     # -- who drives: all within `uninterrupted` ------------------------------------------------------------------------
     def _drive(self, is_done: _Condition, job: _Job[Any] | None = None) -> bool:
@@ -314,8 +323,8 @@ class SharedLoop:
             interruptible.call_when_due(None)
             with self._state:
                 self._driver = None
-                if self._waiting:
-                    self._wake_waiters()
+                if self._successors:
+                    self._wake_successor()
                 if self._releases_sockets:
                     self._loop.release_sockets()
         return True
@@ -324,7 +333,7 @@ class SharedLoop:
         self._has_signal = True
         self._loop.wake()
 
-    def _wait_while(self, holds: Callable[[], bool]) -> None:
+    def _wait_while(self, holds: Callable[[], bool], work: _Condition | None, *, may_drive: bool) -> None:
         """Signal handlers may run during the wait, and end it."""
         while True:
             change = threading.Lock()
@@ -332,27 +341,45 @@ class SharedLoop:
                 if not holds():
                     return
                 change.acquire()
-                self._waiting.append(change)
-            with interruptible:
-                change.acquire()
+                self._waiting.setdefault(work, []).append(change)
+                if may_drive:
+                    self._successors[change] = threading.current_thread() is threading.main_thread()
+            try:
+                with interruptible:
+                    change.acquire()
+            finally:
+                with self._state:
+                    self._successors.pop(change, None)
+                    self._waiting[work].remove(change)
+                    if not self._waiting[work]:
+                        del self._waiting[work]
 
-    def _wake_waiters(self) -> None:
-        """The caller has `_state`."""
-        waiting, self._waiting = self._waiting, []
-        for change in waiting:
+    def _wake(self, work: _Condition | None) -> None:
+        """The caller has `_state`, as in the next method."""
+        for change in self._waiting.get(work, ()):
+            self._successors.pop(change, None)
+            if change.locked():
+                change.release()
+
+    def _wake_successor(self) -> None:
+        """The main thread does not suffice, because it may be in a signal handler."""
+        while self._successors:
+            is_main = self._successors.pop(change := next(iter(self._successors)))
             change.release()
+            if not is_main:
+                return
 
-    def _notify(self, _: object = None) -> None:
-        """Some work is done: have the driver and the waiting threads check their conditions."""
+    def _notify(self, work: _Condition) -> None:
+        """Have the driver and the threads that wait for this work check their conditions."""
         if self._driver == threading.get_ident():
             self._loop.stop()
             with self._state:
                 if self._waiting:
-                    self._wake_waiters()
+                    self._wake(work)
         else:                       # a future of start() was cancelled
             with uninterrupted, self._state:
                 self._loop.wake()
-                self._wake_waiters()
+                self._wake(work)
 
     # -- the thread for work without a waiting caller ------------------------------------------------------------------
     def _watch(self, is_done: _Condition) -> None:

@@ -4,4 +4,6 @@ from kudu_storage.client.settings import ClientSettings
 
 
 def _reopened(settings: ClientSettings[BlockingClient], name: str, table_id: str) -> BlockingOpenTable:
-    return settings.shared_client().open_table(name, table_id)
+    table = settings.shared_client().open_table(name, table_id)
+    table.info = table._bound(table.info, name)
+    return table

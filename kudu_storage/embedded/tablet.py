@@ -22,7 +22,6 @@ from kudu_storage.common.process.process_end import is_clean_exit
 from kudu_storage.common.sizes import parse_bytes, whole_number
 from kudu_storage.common.times import Duration
 from kudu_storage.embedded.log import Log, ReadOnlyLog
-from kudu_storage.embedded.transaction import Transaction
 from kudu_storage.embedded.write_path import record_enums, write_row
 from kudu_storage.errors import InvalidArgument, KuduStorageError, TabletClosed, TransactionAborted, WrongType
 from kudu_storage.fs.files.key_providers import provider_of
@@ -37,9 +36,12 @@ from kudu_storage.schema.comparison import wanted_schema
 from kudu_storage.schema.declarations import position_of_field
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.schema import Schema
+from kudu_storage.table.column_settings import TTL, VERSION_COLUMN, Ttl
+from kudu_storage.table.history import checked_history_seconds
 from kudu_storage.table.key_ranges import RangeArguments
 from kudu_storage.table.linearizable import require_latest
 from kudu_storage.table.methods import BlockingTable
+from kudu_storage.table.open_transactions import require_no_transaction
 from kudu_storage.table.operations import Record, WriteOperation
 from kudu_storage.table.outcomes import WriteReport
 from kudu_storage.table.predicates import Column, Predicates
@@ -47,6 +49,7 @@ from kudu_storage.table.result import Row
 from kudu_storage.table.row_changes import RowChange
 from kudu_storage.table.row_writes import Outcomes, RowRequest, with_its_key
 from kudu_storage.table.sql.scannable import Scannable
+from kudu_storage.table.transaction import Transaction
 from kudu_storage.tablet.backends.base import TabletBackend, WritableTabletBackend
 from kudu_storage.tablet.backends.layout import DATA_DIRS_PER_TABLET
 from kudu_storage.tablet.backends.local import LocalTabletBackend
@@ -65,8 +68,6 @@ from kudu_storage.tablet.maintenance.operations import Done, Maintenance
 from kudu_storage.tablet.replica.copy.held_files import HeldFiles
 from kudu_storage.tablet.replica.lifecycle.maintained import MaintainedTablet
 from kudu_storage.tablet.scans.scanner import Scanner
-from kudu_storage.tablet.stores.history import checked_history_seconds
-from kudu_storage.tablet.writes.open_transactions import require_no_transaction
 from kudu_storage.tablet.writes.requests import write_request
 from kudu_storage.tablet.writes.session import Session
 from kudu_storage.wal.options import ARCHIVE_TIMEOUT, check_archive, check_service, check_shared, check_types
@@ -237,9 +238,9 @@ class Tablet(BlockingTable["Scanner", WriteOperation], Scannable):
             max_cell_size: The limit for a cell of a new row; 64 KiB by default, as on a server.
             max_key_size: The limit for an encoded primary key; 16 KiB by default, as on a server.
             ttl: A time column and an age, such as `("seen", "30d")`. Older rows are deleted in the background
-                and by `expire_rows()`. It is not stored, so pass it each time. The column is a timestamp, or a date,
-                which counts from the end of its day in UTC. NULL never expires. With an age of 0, the column is each
-                row's deadline. `stats()["ttl"]` has the counts and the last error.
+                and by `expire_rows()`. The table stores it until another is given, or None. The column is a timestamp,
+                or a date, which counts from the end of its day in UTC. NULL never expires. With an age of 0, the column
+                is each row's deadline. `stats()["ttl"]` has the counts and the last error.
             version_column: The column by which late or repeated upserts are ignored. A new table stores it, and
                 an existing one must already have it; see the alterer's `set_version_column()`.
             scrub: Verify all blocks, closed segments and metadata on the disk this often, in a thread:
@@ -439,6 +440,7 @@ class Tablet(BlockingTable["Scanner", WriteOperation], Scannable):
 
         Args:
             since: The checkpoint to continue from. Without one, the stream begins with a snapshot of the tablet.
+                With "now", it has the changes after this call.
             follow: Whether to wait for further changes. Otherwise the stream ends once it has caught up.
             timeout: How long to wait for operations in flight, in seconds. It does not limit the wait for changes.
 
@@ -471,12 +473,16 @@ class Tablet(BlockingTable["Scanner", WriteOperation], Scannable):
 
         The arguments and errors are those of `Client.sql()`. It pushes down more than DuckDB's own connections can.
         """
+        return self._sql(query, params, at, strings_as_binary, writable=writable, dry_run=dry_run,
+                         check_first=check_first)
+
+    def _sql(self, query: str, params: object, at: int | datetime.datetime | None, strings_as_binary: bool,
+             **options: Any) -> Any:
         wals = os.path.join(self.path, WALS)
         database: Database = vars(self).setdefault(
             "_database", PerProcess(lambda: Database(may_spill=key_for_writing(wals) is None))).get()
         timestamp = None if at is None else hybrid_time_of(at)
-        return run_alone(database, TabletCatalog(self), query, params, timestamp, strings_as_binary, writable=writable,
-                         dry_run=dry_run, check_first=check_first)
+        return run_alone(database, TabletCatalog(self), query, params, timestamp, strings_as_binary, **options)
 
     def _scan_source(self) -> Source:
         return TabletSource(self)
@@ -689,14 +695,13 @@ class Tablet(BlockingTable["Scanner", WriteOperation], Scannable):
         return backend.compact(parse_bytes(budget))
 
     def expire_rows(self, *, timeout: Duration | None = None) -> int:
-        """Delete the rows that are older than the `ttl` option allows, and return how many this call deleted.
+        """Delete the rows that are older than the table's `ttl` allows, and return how many this call deleted.
 
         Args:
             timeout: Seconds that each batch waits for memory and for the log; None means no limit.
 
         Raises:
-            InvalidArgument: The tablet was opened without `ttl`.
-            SchemaMismatch: The column was dropped.
+            InvalidArgument: The table has no `ttl`.
             NoSpace, MemoryBackpressure, WaitTimeout, LogPoisoned, TabletClosed: Some rows may be deleted.
         """
         return self._writable_for("expire_rows()").expire_rows(seconds(timeout))
@@ -749,7 +754,12 @@ class TableAlterer(SchemaAlterer):
 
     def set_version_column(self, name: str | None) -> TableAlterer:
         """Set the table's version column, by its name after the other alterations. None leaves it without one."""
-        self._version_columns.append(name)
+        self._settings[VERSION_COLUMN] = name
+        return self
+
+    def set_ttl(self, ttl: tuple[str, Duration] | None) -> TableAlterer:
+        """Set the table's `ttl`, with the column's name after the other alterations. None leaves it without one."""
+        self._settings[TTL] = (parsed := Ttl.of(ttl)) and tuple(parsed)
         return self
 
     def alter(self, timeout: Duration | None = None) -> Tablet:
@@ -822,10 +832,10 @@ def _open_as_planned(schema: Schema, evolves: bool, find_id: Callable[[], str | 
         try:
             tablet = undo.enter_context(_open_or_create(new, find_id, open_tablet))
         except InvalidArgument:
-            if open_tablet.keywords.get("ttl") is None or find_id() is None:
+            if open_tablet.keywords.get("ttl") in (None, DEFAULT) or find_id() is None:
                 raise
             # The table may lack the ttl's column.
-            _open_as_planned(schema, evolves, find_id, partial(open_tablet, ttl=None)).close()
+            _open_as_planned(schema, evolves, find_id, partial(open_tablet, ttl=DEFAULT)).close()
             tablet = undo.enter_context(_open_or_create(new, find_id, open_tablet))
         tablet._alter_as_needed(lambda found: alterations_to_open(found, schema, evolves, tablet.path),
                                 open_tablet.keywords["timeout"])

@@ -20,14 +20,12 @@ from typing import Any
 
 from kudu_storage.common.arguments import seconds
 from kudu_storage.common.times import Duration
-from kudu_storage.errors import CalledWithin
 from kudu_storage.schema.alterer import planned
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.conditions import Condition, values_of
 from kudu_storage.table.outcomes import row_errors
 from kudu_storage.tablet.backends.base import TabletBackend
-from kudu_storage.tablet.writes.open_transactions import require_no_transaction
-lazy from kudu_storage.table.enum_records import enum_records, refusal_in_transaction
+lazy from kudu_storage.table.enum_records import enum_records, require_recordable
 
 
 def write_row(backend: TabletBackend, schema: Schema, kind: int, cells: Sequence[Any], condition: Condition | None,
@@ -55,8 +53,5 @@ def record_enums(backend: TabletBackend, classes: Sequence[type], timeout: Durat
     with backend.limited(timeout):
         if enum_records(schema := backend.schema, classes).is_empty:
             return
-        try:
-            require_no_transaction(backend.tablet_id)
-        except CalledWithin:
-            raise refusal_in_transaction(schema, classes) from None
+        require_recordable(backend.tablet_id, schema, classes)
         writable.alter(planned(lambda found: enum_records(found, classes)[:2]), seconds(timeout))

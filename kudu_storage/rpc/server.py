@@ -52,6 +52,8 @@ from kudu_storage.rpc.services import Answer, CallRefused, Request, Requests, Se
 from kudu_storage.rpc.tls_link import TlsLink
 
 _log = logging.getLogger(__name__)
+# A name may also have addresses that cannot be used, as `localhost` has where IPv6 is off.
+_NOT_OF_THIS_MACHINE: Final = errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT
 _BACKLOG: Final = 1024
 _ACCEPTS_AT_ONCE: Final = 64
 # Out of descriptors: the listening socket stays readable, so it is left alone for so long.
@@ -462,11 +464,14 @@ class Server:
             ConnectionLost: The address cannot be bound.
         """
         self.options.check_host(host)
-        for family, kind, protocol, _, address in await in_thread(
-                socket.getaddrinfo, host, port, socket.AF_UNSPEC, socket.SOCK_STREAM, 0, socket.AI_PASSIVE):
+        found = dict.fromkeys(await in_thread(
+            socket.getaddrinfo, host, port, socket.AF_UNSPEC, socket.SOCK_STREAM, 0, socket.AI_PASSIVE))
+        for number, (family, kind, protocol, _, address) in enumerate(found, 1):
             try:
                 self._listen(socket.socket(family, kind, protocol), address)
             except OSError as error:
+                if error.errno in _NOT_OF_THIS_MACHINE and (self._listening or number < len(found)):
+                    continue
                 self._stop_listening()
                 raise ConnectionLost(f"cannot listen on {address_text(address)}: {os_text(error)}") from error
         return self.addresses[0]

@@ -113,7 +113,7 @@ class SchemaAlterer:
     def __init__(self) -> None:
         self._steps: list[_Step] = []
         self._table_name: str | None = None
-        self._version_columns: list[str | None] = []        # what TableAlterer.set_version_column() was given
+        self._settings: dict[str, Any] = {}     # for table/column_settings.py
 
     def rename(self, table_name: str) -> SchemaAlterer:
         """Rename the table."""

@@ -35,6 +35,7 @@ from kudu_storage.schema.plain_values import (
     is_nan,
     plain_value_for,
 )
+from kudu_storage.schema.types import is_stored_as_text
 
 # The years 1 to 9999, counted from 1970. They are the range of Python's times, and of Kudu's DATE.
 DAYS: Final = range(-719_162, 2_932_897)
@@ -188,7 +189,7 @@ def _as_text(column: ColumnSchema, value: Any) -> str:
         return str.__str__(value)       # str() of an enum's member would be its name.
     if isinstance(value, bytes | bytearray | memoryview):
         return bytes(value).decode("utf-8", "surrogateescape")
-    if isinstance(value, UUID):
+    if isinstance(value, UUID) or is_stored_as_text(type(value)):
         return str(value)
     # For a key, these hold the values of its columns.
     if isinstance(value, dict | frozendict | list) and not column.is_key:

@@ -11,7 +11,6 @@ from collections import Counter, OrderedDict, abc
 from decimal import Decimal
 from functools import lru_cache, reduce
 from operator import or_
-from pathlib import PurePath
 from types import NoneType, SimpleNamespace, UnionType
 from typing import Annotated, Any, Final, Literal, NamedTuple
 from uuid import UUID
@@ -19,12 +18,13 @@ from uuid import UUID
 lazy import pydantic
 
 from kudu_storage.errors import InvalidArgument, WrongType
+from kudu_storage.schema.types import is_stored_as_text
 
 # "plain" is a scalar of JSON, and "text" a value that can be made from its text. Only pydantic can
 # convert a value that is "serialized". "any" is all that has no other form.
 Form = Literal["plain", "text", "enum", "list", "tuple", "dict", "object", "union", "secret", "serialized", "any",
                "unresolved"]
-_TEXTS: Final = (UUID, Decimal, datetime.date, datetime.time, PurePath)
+_TEXTS: Final = (UUID, Decimal, datetime.date)
 _LISTS: Final = {list: list, set: set, frozenset: frozenset, abc.Sequence: list, abc.Set: set}
 # These classes of pydantic only validate values of another class.
 _VALIDATING: Final = {
@@ -283,6 +283,6 @@ def _form_of(cls: type) -> Form:
         return "enum"
     if issubclass(cls, str | int | float):
         return "plain"
-    if issubclass(cls, _TEXTS) or cls.__module__ in ("ipaddress", "pydantic.networks"):
+    if issubclass(cls, _TEXTS) or is_stored_as_text(cls):
         return "text"
     return "object" if has_fields(cls) else "any"

@@ -16,6 +16,7 @@ from typing import Any, ClassVar, Final, Protocol
 
 from kudu_storage.errors import InvalidArgument, WrongType
 from kudu_storage.schema.columns import ColumnList
+from kudu_storage.schema.declarations import position_of_field
 from kudu_storage.schema.origins import is_new_model, origin_of
 from kudu_storage.schema.plain_values import is_local_time_utc
 lazy from kudu_storage.schema import enum_members, nested_fields, object_rows, write_back
@@ -45,19 +46,27 @@ def is_object(record: object) -> bool:
 def prepared(record: Any, kind: RowOp, schema: ColumnList, table: Hashable, expect: object = None) -> Any:
     """Return the record for a write to this table: its Changes if it is an object that was read, or else itself.
 
-    Raises InvalidArgument for the update of an object whose changes are unknown.
+    Raises InvalidArgument for the update of an object whose changes are unknown, unless `expect` has all its fields.
     """
     if type(record) in (dict, tuple, list) or (verb := kind._name_.removesuffix("_IGNORE")) == "DELETE":
         return record
     if (origin := origin_of(record)) is not None and origin.source.table == table and origin.source.is_latest \
             and (changes := _write_back().changes_of(record, origin, kind, schema, expect)) is not None:
         return changes
-    if verb == "UPDATE" and (is_object(record) or hasattr(record, "_fields")) and not is_new_model(record):
+    if verb == "UPDATE" and (is_object(record) or hasattr(record, "_fields")) and not is_new_model(record) \
+            and not _expects_all(record, schema, expect):
         raise InvalidArgument(
             f"the changes of this {type(record).__name__} are unknown, because it is new or a copy, or cannot remember "
             "its row; an update of all its fields would undo the changes of other writers",
             advice="update() with a dict of the key and the changed values, or upsert() to replace the row")
     return record
+
+
+def _expects_all(record: Any, schema: ColumnList, expect: object) -> bool:
+    if not isinstance(expect, Mapping) or not isinstance(row := row_by_name(record, schema), Mapping):
+        return False
+    guarded = {*range(len(schema.primary_keys())), *(position_of_field(schema, name) for name in expect)}
+    return guarded.issuperset(position_of_field(schema, name) for name in row)
 
 
 def unrecorded_classes(record: Any, kind: RowOp, schema: ColumnList) -> tuple[type, ...]:

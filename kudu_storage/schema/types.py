@@ -3,8 +3,10 @@
 A cell of a fixed type is its little-endian bytes; BOOL is one byte, 0 or 1. STRING, BINARY and VARCHAR cells are bytes.
 Source: common/common.proto (DataType), common/types.h.
 """
+import datetime
 from dataclasses import dataclass
 from typing import Final
+lazy from pathlib import PurePath
 
 from kudu_storage.errors import Unsupported
 
@@ -65,3 +67,8 @@ def by_number(number: int) -> ColumnType:
         raise Unsupported(f"column type {name} is not supported",
                           advice="a newer version of kudu-storage, or the real kudu tools")
     return found
+
+
+def is_stored_as_text(cls: type) -> bool:
+    """Whether no column has a type for its instances, but their text brings them back."""
+    return issubclass(cls, datetime.time | PurePath) or cls.__module__ in ("ipaddress", "pydantic.networks")

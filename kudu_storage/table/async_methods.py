@@ -236,10 +236,11 @@ class AsyncTableMethods[Scanner: AsyncScannerProtocol](AsyncRowWrites[Scanner]):
         return await self._get_many(keys, at, timeout, linearizable)
 
     async def get_range(self, lower: Any = None, upper: Any = None, *, after: Any = None, prefix: Any = None,
-                        limit: int | None = None, columns: str | Sequence[str] | None = None, at: At = None,
-                        timeout: Duration | None = None, linearizable: bool = False) -> list[Row]:
+                        limit: int | None = None, columns: str | Sequence[str] | None = None, descending: bool = False,
+                        at: At = None, timeout: Duration | None = None, linearizable: bool = False) -> list[Row]:
         """Return the rows of a range of primary keys, in key order, as `Tablet.get_range()` does."""
-        return await self._get_range((lower, upper, after, prefix, limit, columns), at, timeout, linearizable)
+        arguments = lower, upper, after, prefix, limit, columns, descending
+        return await self._get_range(arguments, at, timeout, linearizable)
 
     async def contains(self, key: Any, *, at: At = None, timeout: Duration | None = None,
                        linearizable: bool = False) -> bool:

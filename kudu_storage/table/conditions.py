@@ -1,5 +1,4 @@
-"""What a write can ask beyond Kudu's operations: expected values, increments, and a table's version column. Pure."""
-import copy
+"""What a write can ask beyond Kudu's operations: expected values and increments. Pure."""
 import math
 from array import array
 from collections.abc import Iterable, Mapping, Sequence
@@ -8,22 +7,20 @@ from typing import Any, Final, NamedTuple
 from kudu_storage._native.rows import Router, RowBatch
 from kudu_storage._native.tablet import cell_value, is_number
 from kudu_storage.common.arguments import items
-from kudu_storage.common.protos import pb
 from kudu_storage.errors import InvalidArgument, WrongType
 from kudu_storage.schema.cell_rules import fitting_value
 from kudu_storage.schema.declarations import position_of_field
 from kudu_storage.schema.raw_cells import any_cell_of
 from kudu_storage.schema.records import key_by_name
 from kudu_storage.schema.row_codec import given_operations
-from kudu_storage.schema.schema import ColumnSchema, Schema
+from kudu_storage.schema.schema import Schema
 
 # Pairs of a column's index in the writer's schema and a raw cell, which is None for NULL.
 Cells = tuple[tuple[int, bytes | None], ...]
-_VERSION_TYPES: Final = ("INT8", "INT16", "INT32", "INT64", "DATE", "UNIXTIME_MICROS")
 
 
 class Condition(NamedTuple):
-    """What an UPDATE or DELETE expects of its row. With `increments`, an UPDATE's values are added to the row's."""
+    """What an UPDATE or DELETE expects of its row. With `increments`, the values are added to the row's."""
 
     expected: Cells = ()
     increments: bool = False
@@ -94,7 +91,7 @@ def key_record(schema: Schema, key: Any) -> dict[str, Any]:
 
 
 def increment_record(schema: Schema, key: Any, amounts: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the record of the UPDATE that stands for an increment. Raises InvalidArgument."""
+    """Return the record of the operation that stands for an increment. Raises InvalidArgument."""
     record = key_record(schema, key)
     for (position, amount), given in zip(_by_position(schema, amounts, "amounts"), amounts.values(), strict=True):
         column = schema.columns[position]
@@ -136,54 +133,3 @@ def projected_names(schema: Schema, columns: str | Sequence[str]) -> list[str]:
     if len(set(names)) != len(names):
         raise InvalidArgument("a column appears twice in the projection")
     return names
-
-
-# -- the version column ------------------------------------------------------------------------------------------------
-def version_column_in(schema: Schema, name: str) -> ColumnSchema:
-    """Return the named column. Raises InvalidArgument if it cannot be the table's version column."""
-    column = schema.columns[column_position(schema, name)]
-    if column.is_key or column.immutable or not (column.type.name in _VERSION_TYPES or column.type.is_decimal):
-        raise InvalidArgument(f"column {name!r} cannot be the version column",
-                              advice="a mutable integer, decimal, date or timestamp column outside the primary key")
-    if any(other.auto_incrementing for other in schema):
-        raise InvalidArgument("a table with a non-unique primary key cannot have a version column")
-    return column
-
-
-def version_column_name(schema: Schema, column_id: int | None) -> str | None:
-    """Return the name of the column with this id, or None."""
-    return None if column_id is None else next((column.name for column in schema if column.id == column_id), None)
-
-
-def version_column_id(config: pb.TableExtraConfigPB) -> int | None:
-    """Return the id of a table's version column, or None."""
-    stored = pb.VersionColumnPB.FromString(config.SerializeToString())
-    return stored.column_id if stored.HasField("column_id") else None
-
-
-def store_version_column_id(config: pb.TableExtraConfigPB, column_id: int | None) -> None:
-    """Set or clear the version column. Each message type keeps the other's fields as unknown fields."""
-    stored = pb.VersionColumnPB.FromString(config.SerializeToString())
-    if column_id is None:
-        stored.ClearField("column_id")
-    else:
-        stored.column_id = column_id
-    config.ParseFromString(stored.SerializeToString())
-
-
-def altered_config(config: pb.TableExtraConfigPB, schema: Schema,
-                   names: Sequence[str | None]) -> pb.TableExtraConfigPB | None:
-    """Return the configuration of a table that is altered to `schema`, or None if it stays. Raises InvalidArgument.
-
-    The last of `names` becomes the version column. If there are none, the table's present one must remain valid.
-    """
-    before = version_column_id(config)
-    name = names[-1] if names else version_column_name(schema, before)
-    if name is None and before is not None and not names:
-        raise InvalidArgument("the version column cannot be dropped", advice="set_version_column(None) first")
-    after = None if name is None else version_column_in(schema, name).id
-    if after == before:
-        return None
-    changed = copy.deepcopy(config)
-    store_version_column_id(changed, after)
-    return changed

@@ -7,12 +7,13 @@
 """
 from collections.abc import Sequence
 
-from kudu_storage.errors import InvalidArgument
+from kudu_storage.errors import CalledWithin, InvalidArgument
 from kudu_storage.schema.declarations import recorded
 from kudu_storage.schema.enum_members import fields_with_enums, members_within
 from kudu_storage.schema.field_values import column_of
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.evolution import Alterations, commenting, record_with_members, with_record
+from kudu_storage.table.open_transactions import require_no_transaction
 
 
 def enum_records(table: Schema, classes: Sequence[type]) -> Alterations:
@@ -29,6 +30,14 @@ def enum_records(table: Schema, classes: Sequence[type]) -> Alterations:
 def recording_advice(table: Schema, classes: Sequence[type]) -> str:
     """Return how to make the record without the classes."""
     return commenting(*enum_records(table, classes).changed)
+
+
+def require_recordable(table_id: str, schema: Schema, classes: Sequence[type]) -> None:
+    """Refuse an alteration that would wait for the caller's own transaction."""
+    try:
+        require_no_transaction(table_id)
+    except CalledWithin:
+        raise refusal_in_transaction(schema, classes) from None
 
 
 def refusal_in_transaction(table: Schema, classes: Sequence[type]) -> InvalidArgument:

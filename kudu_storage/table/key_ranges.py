@@ -1,24 +1,27 @@
 """The arguments of `get_range()` on every table, which become a range of encoded keys. Pure.
 
 - A bound is a whole key, or the values of its first columns. These stand for all keys that begin with them.
+- A prefix may end within a text. That of a whole key always does, and any other if an Ellipsis follows its values.
 - Every argument that is given narrows the range. A range without keys is no error.
 """
 from collections.abc import Hashable, Iterable, Mapping, Sequence
-from typing import Any, NamedTuple
+from typing import Any, Final, NamedTuple
 
-from kudu_storage._native.rows import ColumnBlock, KeyEncoder, RowLayout
+from kudu_storage._native.rows import BlockFilter, BlockMerge, ColumnBlock, KeyEncoder, RowLayout
 from kudu_storage.common.arguments import bounded
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.schema.keys import KEY_SEPARATOR, decode_key, encode_key_cell, prefix_end
 from kudu_storage.schema.origins import Source
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.conditions import projected_names
+from kudu_storage.table.keyed_columns import with_key
 from kudu_storage.table.predicates import Predicate
 from kudu_storage.table.result import Row, row_type_of
 from kudu_storage.table.row_writes import key_as_record
 
-# `lower`, `upper`, `after`, `prefix`, `limit` and `columns`, as the caller has given them.
-type RangeArguments = tuple[Any, Any, Any, Any, int | None, str | Sequence[str] | None]
+_MERGED_ROWS_MAX: Final = 16_384
+# `lower`, `upper`, `after`, `prefix`, `limit`, `columns` and `descending`, as the caller has given them.
+type RangeArguments = tuple[Any, Any, Any, Any, int | None, str | Sequence[str] | None, bool]
 
 
 class WantedRange(NamedTuple):
@@ -31,6 +34,7 @@ class WantedRange(NamedTuple):
     upper: bytes | None
     limit: int | None
     names: tuple[str, ...] | None
+    is_descending: bool = False
 
     @property
     def is_empty(self) -> bool:
@@ -39,6 +43,10 @@ class WantedRange(NamedTuple):
     def names_in(self, schema: Schema) -> tuple[str, ...]:
         """Return the names of the columns to read."""
         return tuple(schema.names) if self.names is None else self.names
+
+    def keyed(self, schema: Schema) -> WantedRange:
+        """Return the range with the columns that merge_ranges() needs."""
+        return self._replace(names=tuple(with_key(schema, self.names_in(schema))))
 
 
 class KeyRanges:
@@ -54,20 +62,39 @@ class KeyRanges:
 
     def range_of(self, arguments: RangeArguments) -> WantedRange:
         """Raises InvalidArgument."""
-        lower, upper, after, prefix, limit, columns = arguments
+        lower, upper, after, prefix, limit, columns, descending = arguments
         if limit is not None:
             limit = bounded(limit, "a limit of rows")
         names = None if columns is None else tuple(projected_names(self.schema, columns))
         first = b"" if lower is None else self._encoded(lower)[0]
         end = None if upper is None else self._encoded(upper)[0]
         if prefix is not None:
-            least, beyond = self._span(prefix)
+            least, beyond = self._prefix_span(prefix)
             first, end = max(first, least), end if beyond is None else beyond if end is None else min(end, beyond)
+        if descending:
+            if after is not None:
+                end = self._encoded(after)[0] if end is None else min(end, self._encoded(after)[0])
+            return WantedRange(first, end, limit, names, True)
         if after is not None:
             if (beyond := self._span(after)[1]) is None:
                 return WantedRange(first, end, 0, names)
             first = max(first, beyond)
         return WantedRange(first, end, limit, names)
+
+    def _prefix_span(self, prefix: Any) -> tuple[bytes, bytes | None]:
+        is_partial = type(prefix) in (tuple, list) and len(prefix) > 1 and prefix[-1] is ...
+        encoded, is_whole = self._encoded(values := prefix[:-1] if is_partial else prefix)
+        column = self.schema.columns[(len(self._key_names) if is_whole else len(key_as_record(values))) - 1]
+        if column.type.is_binary and is_whole:
+            return encoded, prefix_end(encoded)
+        if not is_partial:
+            return self._span(values)
+        if not column.type.is_binary:
+            raise InvalidArgument(f"a prefix cannot end within column {column.name!r}, which is not a string")
+        text = self._prefixes[len(values)].cells_of(values)[-1]
+        head, beyond = encoded.removesuffix(encode_key_cell(column, text, is_last=False)), prefix_end(text)
+        return encoded.removesuffix(KEY_SEPARATOR), prefix_end(head) if beyond is None else (
+            head + encode_key_cell(column, beyond, is_last=False))
 
     def _span(self, key: Any) -> tuple[bytes, bytes | None]:
         """Return the bounds of the encoded keys that begin with these values."""
@@ -102,6 +129,21 @@ class KeyRanges:
         for block in blocks:
             rows += block.to_rows(row_type)
         return rows
+
+
+def merge_ranges(sources: Sequence[Iterable[ColumnBlock]], schema: Schema, keys: WantedRange) -> list[ColumnBlock]:
+    """Merge the rows of `keys.keyed()` from sources that have no key in common, and apply the limit."""
+    names, left_count = with_key(schema, shown := keys.names_in(schema)), keys.limit
+    merged = BlockMerge([filter(len, blocks) for blocks in sources], schema.project(names),
+                        [names.index(name) for name in schema.primary_keys()],
+                        min(left_count or _MERGED_ROWS_MAX, _MERGED_ROWS_MAX), columns=len(shown),
+                        descending=keys.is_descending)
+    blocks = []
+    while left_count != 0 and (block := next(merged, None)) is not None:
+        if left_count is not None:
+            left_count -= len(block := BlockFilter(block.schema, block.schema, ()).apply(block, left_count))
+        blocks.append(block)
+    return blocks
 
 
 def least_key_from(schema: Schema, bound: bytes) -> bytes | None:

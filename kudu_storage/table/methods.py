@@ -122,25 +122,29 @@ class BlockingTable[Scanner: _Readable, Operation: AnyOperation](TableBase[Scann
         raise NotImplementedError
 
     def get_range(self, lower: Any = None, upper: Any = None, *, after: Any = None, prefix: Any = None,
-                  limit: int | None = None, columns: str | Sequence[str] | None = None, at: At = None,
-                  timeout: Duration | None = None, linearizable: bool = False) -> list[Row]:
+                  limit: int | None = None, columns: str | Sequence[str] | None = None, descending: bool = False,
+                  at: At = None, timeout: Duration | None = None, linearizable: bool = False) -> list[Row]:
         """Return the rows of a range of primary keys, in key order. It needs no scanner, so a few rows are cheap.
 
             table.get_range(10, 20)                         # the keys 10 to 19
             table.get_range(after=page[-1], limit=20)       # the next page
             table.get_range(prefix="db-1")                  # the keys whose first column is "db-1"
+            table.get_range(prefix=("db-", ...))            # the keys whose first column begins with "db-"
+            table.get_range(limit=5, descending=True)       # the five greatest keys
 
         A bound is a key as for `get()`, or a row or an object that has the key. A value, a tuple or a dict may also
         give only the key's first columns, and then stands for all keys that begin with those values. The rows lie
-        within all bounds that are given. They are from one snapshot, unless a linearizable read spans several tablets.
+        within all bounds that are given. They are from one snapshot, unless the read is local.
 
         Args:
             lower: The first key to include.
             upper: The first key to leave out.
-            after: Only greater keys are included. With None, the first page is read.
-            prefix: Only keys whose first columns equal these values are included.
+            after: Only the keys that follow it in the order are included. With None, the first page is read.
+            prefix: Only keys whose first columns equal these values are included. A text need only begin with the last
+                value if `...` follows that, or if it is the key's last column.
             limit: The most rows to return. Without one, all rows of the range are held in memory.
             columns: The names of the columns to return, in this order. By default all are returned.
+            descending: Begin with the greatest key. Servers of Apache Kudu cannot.
             at: An earlier time, as for `get()`.
             timeout: As for `get()`. By default a tablet has no limit, and a cluster's table has 30 seconds.
             linearizable: As for `get()`.
@@ -148,7 +152,7 @@ class BlockingTable[Scanner: _Readable, Operation: AnyOperation](TableBase[Scann
         Raises:
             InvalidArgument: A bound does not fit the key columns, a column does not exist, or the limit is negative.
         """
-        return self._get_range((lower, upper, after, prefix, limit, columns), at, timeout, linearizable)
+        return self._get_range((lower, upper, after, prefix, limit, columns, descending), at, timeout, linearizable)
 
     def to_rows(self) -> list[Row]:
         """Return the rows as tuples that can also be indexed by column name."""
@@ -221,8 +225,8 @@ class BlockingTable[Scanner: _Readable, Operation: AnyOperation](TableBase[Scann
     def add_missing_columns(self, columns: Columns, *, timeout: Duration | None = None) -> Self:
         """Add those of the columns that the table lacks, and return the table to use from now on.
 
-        Several processes may call it at once. A tablet returns itself. A cluster's table returns a new object, because
-        each keeps the schema that it was opened with.
+        Several processes may call it at once. A tablet or a node's table returns itself. A client's table returns a
+        new object, because each keeps the schema that it was opened with.
 
         Args:
             columns: A dict of types or a class, as for `schema_of()`, or a schema.

@@ -72,6 +72,10 @@ class Predicate(_Condition):
     def __iter__(self) -> Iterator[Predicate]:
         yield self
 
+    def on(self, column: str) -> Predicate:
+        """Return the same condition on the column of this name."""
+        return self if column == self.column else Predicate(column, self.kind, self.cells, self.built_for)
+
     def require_same_type(self, schema: Schema) -> None:
         """Raise InvalidArgument if the schema's column of this name would read the cells as other values."""
         position = schema.find(self.column)

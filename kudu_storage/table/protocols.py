@@ -16,6 +16,7 @@ from kudu_storage.table.operations import FlushMode
 from kudu_storage.table.outcomes import WriteReport
 from kudu_storage.table.predicates import Column, Predicates
 from kudu_storage.table.result import DtypeBackend, Row, ScanResult
+lazy from kudu_storage.table.transaction import Transaction
 
 
 @runtime_checkable
@@ -294,7 +295,8 @@ class _AnyTable[Done, Sums, Scanner](Protocol):
     def delete_ignore(self, record: Any, *, timeout: Duration = ...) -> Done:
         """Delete one row if its key exists."""
 
-    def increment(self, key: Any, amounts: Mapping[str, Any], *, timeout: Duration = ...) -> Sums:
+    def increment(self, key: Any, amounts: Mapping[str, Any], *, create: bool = False,
+                  timeout: Duration = ...) -> Sums:
         """Atomically add to columns of one row."""
 
 
@@ -317,8 +319,8 @@ class TableProtocol(_AnyTable[None, dict[str, Any], ScannerProtocol], Protocol):
         """Return a row or None for each key, in the order given."""
 
     def get_range(self, lower: Any = None, upper: Any = None, *, after: Any = None, prefix: Any = None,
-                  limit: int | None = None, columns: str | Sequence[str] | None = None, at: At = None,
-                  timeout: Duration = ..., linearizable: bool = False) -> list[Row]:
+                  limit: int | None = None, columns: str | Sequence[str] | None = None, descending: bool = False,
+                  at: At = None, timeout: Duration = ..., linearizable: bool = False) -> list[Row]:
         """Return the rows of a range of primary keys, in key order."""
 
     def contains(self, key: Any, *, at: At = None, timeout: Duration = ..., linearizable: bool = False) -> bool:
@@ -382,6 +384,28 @@ class TableProtocol(_AnyTable[None, dict[str, Any], ScannerProtocol], Protocol):
     def update_where(self, where: Predicates, values: Mapping[str, Any], *, timeout: Duration = ...) -> int:
         """Set columns of the matching rows to the values of a dict by column name."""
 
+    def transaction(self, *, timeout: Duration = ...) -> Transaction:
+        """Return a serializable transaction within one tablet."""
+
+    def sql(self, query: str, *, params: object = None, at: At = None, strings_as_binary: bool = False,
+            writable: bool = False, dry_run: bool = False, check_first: bool = False) -> Any:
+        """Return a DuckDB relation for a statement that names this table."""
+
+    def new_table_alterer(self) -> Any:
+        """Return a builder that collects alterations, and applies them with `alter()`."""
+
+    def set_history_seconds(self, history_seconds: int | str, *, timeout: Duration = ...) -> None:
+        """Change the time for which overwritten row versions are kept."""
+
+    def expire_rows(self, *, timeout: Duration = ...) -> int:
+        """Delete the rows that are older than the table's `ttl`, and return their number."""
+
+    def now(self) -> int:
+        """Return a hybrid time after all acknowledged writes and before all later ones."""
+
+    def stats(self) -> dict[str, Any]:
+        """Return counts by name."""
+
     def atomic_batch(self, *, timeout: Duration = ...) -> AtomicBatch:
         """Return a batch whose operations on one tablet are applied together or not at all."""
 
@@ -437,8 +461,8 @@ class AsyncTableProtocol(_AnyTable[Awaitable[None], Awaitable[dict[str, Any]], A
         """Return a row or None for each key, in the order given."""
 
     async def get_range(self, lower: Any = None, upper: Any = None, *, after: Any = None, prefix: Any = None,
-                        limit: int | None = None, columns: str | Sequence[str] | None = None, at: At = None,
-                        timeout: Duration = ..., linearizable: bool = False) -> list[Row]:
+                        limit: int | None = None, columns: str | Sequence[str] | None = None, descending: bool = False,
+                        at: At = None, timeout: Duration = ..., linearizable: bool = False) -> list[Row]:
         """Return the rows of a range of primary keys, in key order."""
 
     async def contains(self, key: Any, *, at: At = None, timeout: Duration = ..., linearizable: bool = False) -> bool:
@@ -501,6 +525,28 @@ class AsyncTableProtocol(_AnyTable[Awaitable[None], Awaitable[dict[str, Any]], A
 
     async def update_where(self, where: Predicates, values: Mapping[str, Any], *, timeout: Duration = ...) -> int:
         """Set columns of the matching rows to the values of a dict by column name."""
+
+    def transaction(self, *, timeout: Duration = ...) -> Any:
+        """Return a serializable transaction within one tablet."""
+
+    async def sql(self, query: str, *, params: object = None, at: At = None, strings_as_binary: bool = False,
+                  writable: bool = False, dry_run: bool = False, check_first: bool = False) -> Any:
+        """Return a DuckDB relation for a statement that names this table."""
+
+    def new_table_alterer(self) -> Any:
+        """Return a builder that collects alterations, and applies them with `alter()`."""
+
+    async def set_history_seconds(self, history_seconds: int | str, *, timeout: Duration = ...) -> None:
+        """Change the time for which overwritten row versions are kept."""
+
+    async def expire_rows(self, *, timeout: Duration = ...) -> int:
+        """Delete the rows that are older than the table's `ttl`, and return their number."""
+
+    async def now(self) -> int:
+        """Return a hybrid time after all acknowledged writes and before all later ones."""
+
+    async def stats(self) -> dict[str, Any]:
+        """Return counts by name."""
 
     def atomic_batch(self, *, timeout: Duration = ...) -> AsyncAtomicBatch:
         """Return a batch whose operations on one tablet are applied together or not at all."""

@@ -25,12 +25,12 @@ class RowList:
         if not isinstance(records, Iterable) or isinstance(records, Mapping | str | bytes) or is_object(records) or (
                 isinstance(records, tuple) and type(records) is not tuple):
             raise WrongType(f"{records!r:.80} is not a list of rows", advice=f"{kind.name.lower()}() for one row")
-        self._table, self._kind = table, kind
+        self._table, self.kind = table, kind
         # An iterator may yield one dict again and again, so it is not read ahead.
         self.records = records if isinstance(records, Iterator) else list(records)
         self.requests: list[RowRequest] = []
         self._unchanged: list[WriteOperation] = []      # the updates of objects that are as they were read
-        self._is_alone = False
+        self._is_alone = self.is_encoded = False
         self._row_count = self.written_count = 0
         self._errors: list[RowError] = []
 
@@ -45,8 +45,8 @@ class RowList:
         """Add the records to the requests, in short steps. Raises what a write of a row alone would raise for its
         values.
         """
-        table, kind, requests = self._table, int(self._kind), self.requests
-        records = map(key_as_record, self.records) if self._kind is RowOp.DELETE else iter(self.records)
+        table, kind, requests = self._table, int(self.kind), self.requests
+        records = map(key_as_record, self.records) if self.kind is RowOp.DELETE else iter(self.records)
         may_alter = isinstance(self.records, Iterator)      # Its code may change the schema between two rows.
         following = iter(()) if may_alter else records
         for record in records:
@@ -62,13 +62,13 @@ class RowList:
                 error.add_note(f"This concerns the row at index {self._count_encoded()}. No row was written.")
                 raise
             yield
-        self._row_count = self._count_encoded()
+        self._row_count, self.is_encoded = self._count_encoded(), True
 
     def _count_encoded(self) -> int:
         return len(self._unchanged) + sum(len(request.kinds) for request in self.requests)
 
     def _add_record(self, record: Any) -> None:
-        if (operation := self._table._checked_operation(self._kind, record))._is_needless:
+        if (operation := self._table._checked_operation(self.kind, record))._is_needless:
             self._unchanged.append(operation)
         else:
             self._add(operation)

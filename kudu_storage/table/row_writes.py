@@ -233,7 +233,8 @@ class TableBase[AnyScanner: ConfigurableScanner, Done, Sums]:
         """Delete one row if its key exists."""
         return self._write(RowOp.DELETE_IGNORE, key_as_record(record), None, timeout)
 
-    def increment(self, key: Any, amounts: Mapping[str, Any], *, timeout: Duration | None = None) -> Sums:
+    def increment(self, key: Any, amounts: Mapping[str, Any], *, create: bool = False,
+                  timeout: Duration | None = None) -> Sums:
         """Atomically add to columns of one row. The result has their new values by name. NULL counts as 0.
 
         Reading a row takes longer with each change until a flush or compaction. Consecutive increments avoid that
@@ -242,16 +243,18 @@ class TableBase[AnyScanner: ConfigurableScanner, Done, Sums]:
         Args:
             key: The primary key, as for `get()`.
             amounts: What to add to integer, decimal or floating-point columns, by name. An amount may be negative.
+            create: Insert a missing row with the columns' defaults, and add to those.
             timeout: As for `insert()`.
 
         Raises:
             InvalidArgument: The key or an amount does not fit the table.
-            RowNotFound: The key does not exist.
-            RowInvalid: A sum does not fit its column. The row was not changed.
+            RowNotFound: The key does not exist, and `create` is not set.
+            RowInvalid: A sum does not fit its column, or a new row would lack a required value. Nothing changed.
         """
         if self._is_read_only:
             raise self._refusal("increment()")
-        operation = self._checked_operation(RowOp.UPDATE, increment_record(self._write_schema, key, amounts))
+        operation = self._checked_operation(RowOp.UPSERT if create else RowOp.UPDATE,
+                                            increment_record(self._write_schema, key, amounts))
         operation._condition = INCREMENT
         sums: Sums = self._write_row(operation, timeout)
         return sums

@@ -11,10 +11,10 @@ from kudu_storage.common.varint import encode_varint
 from kudu_storage.errors import BadFormat
 from kudu_storage.table.conditions import EVERY_ROW, HOLD_MS_MAX, INCREMENT, Cells, Condition, Conditions, ExpectedRows
 
-# The extra configuration property that names a table's version column.
-VERSION_COLUMN: Final = "kudu_storage.version_column"
 # The WriteConditionsPB of an atomic batch without expectations or increments.
 ONLY_ATOMIC: Final = b"\x18\x01"
+# The error of the first row of a commit whose condition has failed.
+CONFLICT: Final = "the tablet has changed its leader or its rows since the transaction began"
 
 
 def conditions_field(conditions: Mapping[int, Condition], atomic: bool) -> bytes:
@@ -39,24 +39,30 @@ def expected_rows_field(expected: ExpectedRows) -> bytes:
     return bytes_field(2001, bytes_field(4, message.SerializeToString()))
 
 
-def parse_conditions(data: bytes) -> tuple[Conditions, bool]:
-    """Return the conditions of a WriteConditionsPB by row, and whether the batch is atomic. Raises BadFormat."""
+def commit_field(snapshot: int, holder: int) -> bytes:
+    """Like conditions_field(), for the write of a transaction."""
+    message = pb.WriteConditionsPB(atomic=True, unchanged_since=snapshot, holder=holder)
+    return bytes_field(2001, message.SerializeToString())
+
+
+def parse_conditions(data: bytes) -> tuple[Conditions, bool, int]:
+    """Return the conditions of a WriteConditionsPB by row, `atomic` and `unchanged_since`. Raises BadFormat."""
     try:
         message = pb.WriteConditionsPB.FromString(data)
     except DecodeError:
         raise BadFormat("the write's conditions cannot be parsed") from None
     if message.HasField("expected_rows"):
-        if message.expectations or message.increments or message.atomic:
+        if message.expectations or message.increments or message.atomic or message.unchanged_since:
             raise BadFormat("a write with expected rows cannot have other conditions")
         given = message.expected_rows
         return {EVERY_ROW: ExpectedRows(sorted(set(given.columns)), given.rows, given.indirect_data,
-                                        min(given.hold_ms, HOLD_MS_MAX), given.holder)}, False
+                                        min(given.hold_ms, HOLD_MS_MAX), given.holder)}, False, 0
     conditions = dict.fromkeys(message.increments, INCREMENT)
     for row in message.expectations:
         if row.row_index in conditions:
             raise BadFormat(f"row {row.row_index} has more than one condition")
         conditions[row.row_index] = Condition(cells_of(row))
-    return conditions, message.atomic
+    return conditions, message.atomic, message.unchanged_since
 
 
 def parse_expected_rows(data: bytes | None) -> ExpectedRows | None:
@@ -65,6 +71,20 @@ def parse_expected_rows(data: bytes | None) -> ExpectedRows | None:
         return parse_conditions(data or b"")[0].get(EVERY_ROW)
     except BadFormat:
         return None
+
+
+def holder_of(data: bytes | None) -> int:
+    """Return the statement or the transaction that a WriteConditionsPB belongs to, or 0."""
+    try:
+        message = pb.WriteConditionsPB.FromString(data or b"")
+    except DecodeError:
+        return 0
+    return message.holder or message.expected_rows.holder
+
+
+def conflict_field() -> bytes:
+    """Like verdicts_field(), for a commit whose condition has failed."""
+    return verdicts_field([FailedRow(0, pb.AppStatusPB.ABORTED, CONFLICT, b"")], {}, True)
 
 
 def verdicts_field(failures: Iterable[FailedRow], values: Mapping[int, Cells], is_aborted: bool) -> bytes:

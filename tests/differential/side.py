@@ -150,7 +150,7 @@ class Side:
             return alterer.put(request)
 
         before = _outcome_of(lambda: self._tablets(opened))
-        altered = self._client.alter_table(opened, fill)
+        altered = self._client.table_from(self._client.run(opened._alter(self._client.cluster, fill, 30)))
         self._wait_until_deleted({one.id for one in before} - {one.id for one in self._tablets(altered)})
         return self._describe(altered)
 

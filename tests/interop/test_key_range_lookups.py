@@ -63,7 +63,7 @@ def test_ranges_are_those_of_a_sorted_dict_now_and_earlier(place, kind, hashed, 
                 assert await read.get_range(**arguments, linearizable=place[0] == "cluster") == expected, arguments
 
     client, model = place[1], RangeModel(kind, next(NUMBERS))
-    table = table_of(client, model, hashed, ranged)
+    table, model.may_descend = table_of(client, model, hashed, ranged), place[0] == "cluster"
     model.write(table, 400)
     at, earlier = client.latest_observed_timestamp(), dict(model.rows)
     model.check(table.get_range, 10)

@@ -111,11 +111,13 @@ def test_other_combinations_of_a_compound_keys_values_are_not_returned(
     assert sum(received) == {"ours": 2, "real": 4}[cluster.engine]
 
 
-def test_each_tablet_gets_one_request_and_all_are_in_flight_together(numbers: kudu.Table, calls: list[str]) -> None:
+def test_all_tablets_are_asked_together_for_their_time_and_their_rows(numbers: kudu.Table, calls: list[str]) -> None:
     keys = random.Random(1).choices(range(-10, 3010), k=2000)
     assert numbers.get_many([]) == [] and not calls
+    numbers.get_many(keys)      # It finds out what the servers support.
+    calls.clear()
     assert numbers.get_many(keys) == number_rows(keys)
-    assert calls[:3] == ["Scan"] * 3 and set(calls[3:]) <= {"response", "Ping"}
+    assert calls.count("Scan") == 6 and " ".join(calls).count("Scan Scan Scan") == 2
 
 
 def test_a_long_list_is_sent_in_several_requests(numbers: kudu.Table, calls: list[str],

@@ -23,10 +23,14 @@ NOT_PRINTED_BY = {
     # A repair passes over a backup whose key is missing.
     "kudu_storage.recovery.repository.access:key_of": ("repair", "wal repair"),
     # A server sends this advice to the clients that it refuses.
-    "kudu_servers.security.keyring:_CERTIFICATE_ADVICE": ("master run", "tserver run", "node recover"),
+    "kudu_servers.security.keyring:_CERTIFICATE_ADVICE": ("master run", "tserver run", "node recover", "node backup",
+                                                          "node restore"),
+    # It frees the temporary name first, and keeps the owner.
+    **dict.fromkeys((f"kudu_storage.client.backup.restoring:{name}" for name in ("_name_taken", "restore_chain")),
+                    ("node restore",)),
     # A node's catalog is rebuilt from all of its tablets, and only without encryption.
     **dict.fromkeys(("kudu_servers.master.rules.rebuilding:_Table.leave_out_obsolete",
-                     "kudu_storage.wal.way_out:KEY_HINT"), ("node recover", "node run")),
+                     "kudu_storage.wal.way_out:KEY_HINT"), ("node backup", "node recover", "node restore", "node run")),
     "kudu_storage.client.admin.single_server:SingleServer.set_flag": ("test mini_cluster", "tserver decommission"),
     "kudu_storage.cli.roots:find_roots": ("local_replica copy_from_local",),
     "kudu_storage.cli.row_files:row_file": ("wal export",),

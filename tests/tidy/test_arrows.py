@@ -28,7 +28,7 @@ ARROWS = {
         "tablet": "_native table fs",
         "tablet.bootstrap": "_native table fs wal tablet",
         "tablet.scrub": "_native fs wal tablet tablet.bootstrap",
-        "tablet.replica": "_native fs wal tablet tablet.bootstrap",
+        "tablet.replica": "_native table fs wal tablet tablet.bootstrap",
         "tablet.expiry": "_native table tablet",
         "tablet.backends": "_native table table.changes fs wal tablet tablet.bootstrap tablet.scrub tablet.replica "
                            "tablet.expiry",
@@ -291,8 +291,9 @@ def opens_no_sockets(path: Path) -> bool:
 def test_only_network_packages_open_sockets() -> None:
     # Logs and tablets can be awaited, which is all that storage packages use asyncio for.
     awaitable = {"wal.log_waiters", "common.background.blocking", "common.background.loop_pool",
-                 "common.background.tasks", "table.write_queue", "embedded.aio", "embedded.aio_threads",
-                 "embedded.aio_transaction", "common.process.event_loop", "_native.wal.futures"}
+                 "common.background.tasks", "table.write_queue", "embedded.aio", "table.async_threads",
+                 "table.async_sql", "table.async_transaction",
+                 "common.process.event_loop", "_native.wal.futures"}
     require_none((module_of(path), name) for path in filter(opens_no_sockets, SOURCES) for name in imports_of(path)
                  if name.split(".")[0] in NETWORK
                  and not (name.startswith("asyncio") and module_of(path).removeprefix("kudu_storage.") in awaitable))

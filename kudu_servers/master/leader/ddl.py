@@ -31,7 +31,7 @@ from kudu_storage.common.majority import is_majority
 from kudu_storage.common.protos import pb
 from kudu_storage.rpc.services import CallRefused
 from kudu_storage.schema.rules import NAME_BYTES_MAX
-from kudu_storage.table.wire_conditions import VERSION_COLUMN
+from kudu_storage.table.column_settings import VERSION_COLUMN
 
 _log = logging.getLogger(__name__)
 

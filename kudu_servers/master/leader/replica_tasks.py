@@ -20,10 +20,10 @@ from kudu_servers.base.generic import printable
 from kudu_servers.master.leader.catalog import Catalog, Tablet
 from kudu_servers.master.leader.retrying_tasks import RetryingTasks
 from kudu_servers.master.rules import replication, reports
+from kudu_servers.master.rules.column_settings import version_column_of
 from kudu_servers.master.rules.entries import TabletState
 from kudu_servers.master.rules.placement import Candidate, Placer, shares_of
 from kudu_servers.master.rules.replication import ReportedReplica
-from kudu_servers.master.rules.version_columns import version_column_of
 from kudu_servers.master.state.tservers import TServers
 from kudu_storage.common.backoff import doubled_s
 from kudu_storage.common.protos import pb

@@ -19,11 +19,11 @@ from kudu_servers.master.leader.catalog import Catalog, Tablet
 from kudu_servers.master.leader.replica_tasks import ReplicaTasks
 from kudu_servers.master.leader.retrying_tasks import RetryingTasks
 from kudu_servers.master.leader.signal import Signal
+from kudu_servers.master.rules.column_settings import version_column_of
 from kudu_servers.master.rules.entries import TableState, TabletState, in_state
 from kudu_servers.master.rules.placement import shares_of
 from kudu_servers.master.rules.refusals import not_leading
 from kudu_servers.master.rules.reports import Known
-from kudu_servers.master.rules.version_columns import version_column_of
 from kudu_servers.master.state.retention_clocks import RetentionClocks
 from kudu_servers.master.state.sys_catalog import CLUSTER_ID, Change, Entry, SysCatalog, entry_class
 from kudu_servers.master.state.tservers import TServers

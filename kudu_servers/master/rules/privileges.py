@@ -13,7 +13,7 @@ from google.protobuf.message import Message
 from kudu_servers.base.generic import printable
 from kudu_storage.client.admin.privileges.policy import Action, Resource
 from kudu_storage.common.protos import pb
-from kudu_storage.table.wire_conditions import VERSION_COLUMN
+from kudu_storage.table.column_settings import TTL, VERSION_COLUMN
 
 type Need = tuple[Action, Resource]
 _ACTIONS: Final[dict[type[Message], Action]] = {
@@ -46,6 +46,8 @@ def needs_of(request: Message, table: Resource) -> Iterator[Need]:
             yield from _needs_to_give_away(table)
         if request.new_extra_configs.get(VERSION_COLUMN) or any(map(_renames_column, request.alter_schema_steps)):
             yield Action.SELECT, table      # Either change could reveal a column's values.
+        if request.new_extra_configs.get(TTL):
+            yield Action.DELETE, table
 
 
 def _needs_to_give_away(table: Resource) -> Iterator[Need]:

@@ -14,6 +14,7 @@ from google.protobuf.message import Message
 
 from consensus.transport.codes import AppStatus
 from kudu_servers.master.rules import partitions, schemas
+from kudu_servers.master.rules.column_settings import column_properties, set_column_properties
 from kudu_servers.master.rules.entries import (
     NOT_RESERVED,
     TableEntry,
@@ -28,7 +29,6 @@ from kudu_servers.master.rules.entries import (
 from kudu_servers.master.rules.range_policies import set_policy, stored_policy
 from kudu_servers.master.rules.refusals import MasterError, MasterRefusal, as_invalid_schema, quoted
 from kudu_servers.master.rules.schemas import Limits
-from kudu_servers.master.rules.version_columns import set_version_column, version_column_of
 from kudu_storage.client.admin.ranges.planner import Bounds
 from kudu_storage.client.admin.ranges.policy import PREFIX, UNIT
 from kudu_storage.common.protos import pb
@@ -36,7 +36,7 @@ from kudu_storage.errors import KuduStorageError
 from kudu_storage.schema.coverage import partitions_of
 from kudu_storage.schema.partition import PartitionSchema, RangeHashSchema
 from kudu_storage.schema.schema import Schema
-from kudu_storage.table.wire_conditions import VERSION_COLUMN
+from kudu_storage.table.column_settings import TTL, VERSION_COLUMN
 
 STEPS_MAX: Final = 2 * partitions.NEW_TABLETS_MAX
 _CONFIGS: Final = {f"kudu.table.{name}": name
@@ -77,7 +77,7 @@ def create(request: pb.CreateTableRequestPB, user: str, limits: Limits, server_c
                             f"({replicas_max}), additional tablets may be added by adding range partitions to the "
                             "table post-creation", code=MasterError.TOO_MANY_TABLETS)
     _set_configs(table.extra_config, request.extra_configs)
-    set_version_column(table, request.extra_configs, None)
+    set_column_properties(table, request.extra_configs, table.schema)
     return Plan(table, _new_tablets(dict.fromkeys(ranges, _given(request, "dimension_label")), limits))
 
 
@@ -104,7 +104,7 @@ def alter(before: pb.SysTablesEntryPB, ranges: Collection[tuple[bytes, bytes]], 
         _check_replicas(request.num_replicas, limits, server_count, "alter")
         table.num_replicas = request.num_replicas
     _set_configs(table.extra_config, request.new_extra_configs)
-    set_version_column(table, request.new_extra_configs, version_column_of(before))
+    set_column_properties(table, request.new_extra_configs, before.schema)
     table.alter_timestamp = now
     if column_steps or request.new_extra_configs or table.num_replicas != before.num_replicas or \
             request.HasField("new_table_name") or request.HasField("new_table_owner") or \
@@ -166,8 +166,8 @@ def for_clients(table: pb.SysTablesEntryPB) -> tuple[pb.SchemaPB, pb.PartitionSc
 def configs_of(table: pb.SysTablesEntryPB) -> dict[str, str]:
     config: Message = table.extra_config
     kudus = {name: str(int(getattr(config, field))) for name, field in _CONFIGS.items() if config.HasField(field)}
-    version = version_column_of(table, table.fully_applied_schema if table.HasField("fully_applied_schema") else None)
-    return {**kudus, **stored_policy(table).configs, **({VERSION_COLUMN: version} if version else {})}
+    schema = table.fully_applied_schema if table.HasField("fully_applied_schema") else table.schema
+    return {**kudus, **stored_policy(table).configs, **column_properties(table, schema)}
 
 
 def _given(request: Message, field: str, otherwise: Any = None) -> Any:
@@ -233,7 +233,7 @@ def _set_configs(config: Message, given: Mapping[str, str]) -> None:
     """Store extra configuration properties in `config`. An empty value resets a property. Raises MasterRefusal."""
     config.SetInParent()
     for name in given:
-        if str(name).startswith(PREFIX) or name == VERSION_COLUMN:      # see set_policy() and set_version_column()
+        if str(name).startswith(PREFIX) or name in (VERSION_COLUMN, TTL):     # see set_policy() and column_settings.py
             continue
         field = _CONFIGS.get(name)
         if field is None:

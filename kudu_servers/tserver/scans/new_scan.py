@@ -8,7 +8,7 @@ from google.protobuf.message import DecodeError
 from google.protobuf.unknown_fields import UnknownFieldSet
 
 from consensus.transport.codes import AppStatus, TabletError, TabletRefusal
-from kudu_servers.tablet_replica.responses import clock_unconfirmed
+from kudu_servers.tablet_replica.responses import altered, clock_unconfirmed
 from kudu_servers.tserver.scans.ports import Readable
 from kudu_servers.tserver.scans.projections import AskedColumns, asked_columns
 from kudu_servers.tserver.scans.refusals import bad_spec, invalid
@@ -18,6 +18,7 @@ from kudu_storage.common.hybrid_time import AHEAD_US_MAX
 from kudu_storage.common.limits import KIB
 from kudu_storage.common.protos import pb
 from kudu_storage.errors import InvalidArgument
+from kudu_storage.table.marks import mark_in
 from kudu_storage.tablet.scans.served_scan import (
     Form,
     RowFilter,
@@ -51,6 +52,8 @@ class NewScan:
                  key: bytes | None = None) -> None:
         self._message = message
         self.tablet = tablet
+        if (mark := mark_in(message)) and mark not in tablet.marks:
+            raise altered()
         self._columns = asked_columns(message.projected_columns)
         self._ordered = message.order_mode == ORDERED
         if message.order_mode != UNORDERED and not (self._ordered and message.read_mode == READ_AT_SNAPSHOT):
@@ -161,21 +164,22 @@ class ScanSettings(NamedTuple):
     cache_blocks: bool
     needs_leader: bool
     is_linearizable: bool
+    mark: bytes
 
 
 def settings_of(fields: bytes) -> ScanSettings | None:
     """Validate some fields of a NewScanRequestPB. Returns None if they ask for anything else, or are invalid."""
     try:
         message = pb.NewScanRequestPB.FromString(fields)
-        requirement = requirement_of(message)
-        if len(UnknownFieldSet(message)) != bool(requirement) \
+        requirement, mark = requirement_of(message), mark_in(message)
+        if len(UnknownFieldSet(message)) != bool(requirement) + bool(mark) \
                 or not _SETTINGS.issuperset(field.name for field, _ in message.ListFields()):
             return None
         message.tablet_id = b""     # it is required
         if message.read_mode != READ_LATEST or message.order_mode != UNORDERED or not message.IsInitialized():
             return None
         return ScanSettings(asked_columns(message.projected_columns), _form_of(message.row_format_flags),
-                            message.cache_blocks, bool(requirement), requirement == LINEARIZABLE)
+                            message.cache_blocks, bool(requirement), requirement == LINEARIZABLE, mark)
     except (DecodeError, TabletRefusal):
         return None
 

@@ -15,6 +15,10 @@ class Readable(Protocol):
     leader_gate: LeaderGate
 
     @property
+    def marks(self) -> tuple[bytes, ...]:
+        """Those that a request may have (table/marks.py)."""
+
+    @property
     def clean_time(self) -> int:
         """All operations below this timestamp are applied, and no other will get one. 0 if it is not known yet."""
 

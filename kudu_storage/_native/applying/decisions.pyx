@@ -1,7 +1,7 @@
 """Decides a write before it is logged, and rewrites it into plain operations that every replica applies alike.
 
 - A row's outcome is the one that the applier will find: the same limits, and the rules of judge.pxd.
-- Operations keep their numbers and their indirect data. An increment becomes an UPDATE with the sums, and a stale upsert
+- Operations keep their numbers and their indirect data. An increment gets the sums, and a stale upsert becomes
   an INSERT_IGNORE. One that only the leader can reject becomes an UPDATE of no column, which all replicas reject.
 - A cell is UNREAD only if no unapplied write has changed it, so the snapshot has its value.
 - A sparse decision is for the inserts, updates or deletes of distinct rows, which the caller has compared. It passes
@@ -168,11 +168,12 @@ cdef class Decision:
         """Decide the decoded row. Returns a FailedRow, unless it succeeds or its error is left to the applier."""
         cdef const DecodedRow* row = self.row
         cdef bytes key = PyBytes_FromStringAndSize(<const char*> row.key, row.key_size)
-        cdef int32_t version = self.version_column if is_upsert(row.op) else -1
+        cdef int32_t version = self.version_column if is_upsert(row.op) and condition is None else -1
         cdef Verdict verdict = self._judge_alone()
         cdef list cells = None
         if row.op not in (ROW_INSERT, ROW_UPDATE, ROW_DELETE) if self.is_sparse else (
-                condition is not None and row.op != ROW_UPDATE and (row.op != ROW_DELETE or condition.increments)):
+                condition is not None and row.op != ROW_UPDATE
+                and not (row.op == ROW_UPSERT and not condition.expected if condition.increments else row.op == ROW_DELETE)):
             raise BadFormat(f"row operation {number} is of a type that cannot have this condition")
         if self.rejects_oversized and verdict in (VERDICT_CELL_TOO_LARGE, VERDICT_KEY_TOO_LONG):
             return failed_row(number, verdict, key)
@@ -246,7 +247,8 @@ cdef class Decision:
             described = self.projection.layout.schema.columns[column]
             if self.row.states[column] == CELL_NULL or not is_number(described):
                 return f"the increment of column {described.name!r} is not a number"
-            total = _sum(described, self._cell(key, cells, column), self._given(column))
+            total = _sum(described, described.write_default if cells is None else self._cell(key, cells, column),
+                         self._given(column))
             if total is None:
                 return f"the increment would overflow column {described.name!r}"
             memcpy(<uint8_t*> self.row.cells[column], PyBytes_AS_STRING(total), len(total))

@@ -455,8 +455,8 @@ cdef class MemRowSet:
 
     @property
     def memory_bytes(self):
-        """Memory reserved for rows, versions and the tree."""
-        return self.arena.bytes_reserved + sizeof(Leaf)
+        """Memory for rows, versions and the tree. A first chunk is resident only as far as it is used."""
+        return (self.arena.bytes_reserved if self.arena.chunk_count > 1 else self.arena.used) + sizeof(Leaf)
 
     # -- writes ----------------------------------------------------------------------------------------------------
     cdef void find(self, const DecodedRow* row, Position* position) noexcept nogil:

@@ -309,7 +309,7 @@ cdef class ShortScans:
             return None
         tablet = self.running(PyUnicode_DecodeUTF8(<const char*> asked.tablet_id.data,
                                                    <Py_ssize_t> asked.tablet_id.size, "replace"))
-        if not tablet.has_caught_up or not tablet.clean_time:
+        if not tablet.has_caught_up or not tablet.clean_time or (settings.mark and settings.mark not in tablet.marks):
             return None
         gate = tablet.leader_gate if settings.needs_leader else confirmed
         if gate is not confirmed and (began_s >= <double> gate.open_until_s or not gate.member.is_leader):

@@ -11,7 +11,7 @@ from kudu_storage.client.open_table import OpenTable
 from kudu_storage.common.protos import pb
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.schema.schema import ColumnSchema
-from kudu_storage.table.wire_conditions import VERSION_COLUMN
+from kudu_storage.table.column_settings import TTL, VERSION_COLUMN
 lazy from kudu_storage.client.cluster.cluster import Cluster
 
 DISABLE_COMPACTION: Final = "kudu.table.disable_compaction"
@@ -49,10 +49,11 @@ async def set_properties(cluster: Cluster, name: str, deadline: Deadline, **fiel
 def settable_configs(table: TableInfo) -> dict[str, str]:
     """Return a table's extra configuration as all masters accept it. They describe a switch as "0" or "1".
 
-    The range policy and the version column are left out; see policy_copy.py.
+    The range policy, the version column and the ttl are left out; see policy_copy.py.
     """
     return {name: {"0": "false", "1": "true"}.get(value, value) if name == DISABLE_COMPACTION else value
-            for name, value in table.extra_configs.items() if not name.startswith(PREFIX) and name != VERSION_COLUMN}
+            for name, value in table.extra_configs.items()
+            if not name.startswith(PREFIX) and name not in (VERSION_COLUMN, TTL)}
 
 
 def range_bound(table: TableInfo, text: str) -> dict[str, Any]:

@@ -11,7 +11,7 @@ from kudu_storage.client.admin.ranges.planner import Bounds, Planner
 from kudu_storage.client.admin.ranges.policy import KEEP, PAUSED, UNIT, parse_policy, policy_configs
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.errors import InvalidArgument, KuduInvalidArgument, KuduNotSupported
-from kudu_storage.table.wire_conditions import VERSION_COLUMN
+from kudu_storage.table.column_settings import TTL, VERSION_COLUMN
 lazy from kudu_storage.client.cluster.cluster import Cluster
 lazy from kudu_storage.client.cluster.tables import TableInfo
 
@@ -72,12 +72,13 @@ def _kept_since_s(configs: Mapping[str, str], now_s: float) -> float:
     return periods.start_s(periods.number_at(now_s) - int(configs[KEEP]))
 
 
-async def carry_version_column(cluster: Cluster, source: TableInfo, target: TableInfo, timeout_s: float) -> None:
-    """Give `target` the source's version column, if its cluster can enforce one. Raises ClusterError."""
-    if (name := source.version_column) is None:
-        return
-    try:
-        await set_properties(cluster, target.name, Deadline(timeout_s), new_extra_configs={VERSION_COLUMN: name})
-    except (KuduInvalidArgument, KuduNotSupported) as error:
-        _log.warning("column %r is the version column of table %r but not of the new table, where a late upsert can "
-                     "replace a newer row: %s", name, source.name, error.detail)
+async def carry_column_settings(cluster: Cluster, source: TableInfo, target: TableInfo, timeout_s: float) -> None:
+    """Give `target` the source's version column and ttl, if its cluster can enforce them. Raises ClusterError."""
+    for name, lack in ((VERSION_COLUMN, "column %r is the version column of table %r but not of the new table, where a "
+                                        "late upsert can replace a newer row: %s"),
+                       (TTL, "%r is the ttl of table %r but not of the new table, whose rows do not expire: %s")):
+        try:
+            if value := source.extra_configs.get(name):
+                await set_properties(cluster, target.name, Deadline(timeout_s), new_extra_configs={name: value})
+        except (KuduInvalidArgument, KuduNotSupported) as error:
+            _log.warning(lack, value, source.name, error.detail)

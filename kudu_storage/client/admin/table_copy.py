@@ -10,7 +10,7 @@ from uuid import uuid4
 from kudu_storage._native.rows import ColumnBlock
 from kudu_storage.client.admin.alterations import settable_configs
 from kudu_storage.client.admin.placement import PlacedTablet, tablets_of
-from kudu_storage.client.admin.policy_copy import carry_policy, carry_version_column
+from kudu_storage.client.admin.policy_copy import carry_column_settings, carry_policy
 from kudu_storage.client.admin.soft_deletion import as_recalled, warn_if_soft_deleted
 from kudu_storage.client.alterer import TableChanges
 from kudu_storage.client.cluster import statuses
@@ -49,7 +49,7 @@ async def table_for_copy(source: Cluster, table: TableInfo, target: Cluster, nam
         await _make(source, table, target, name, settings, timeout_s)
         found = await target.open_table(name, Deadline(timeout_s))
         await carry_policy(target, table, found, timeout_s)
-        await carry_version_column(target, table, found, timeout_s)
+        await carry_column_settings(target, table, found, timeout_s)
     if found.id == table.id:
         raise statuses.cluster_error(statuses.ALREADY_PRESENT, "Destination table is the same as the source table.",
                                      advice="--dst_table")

@@ -103,7 +103,7 @@ class TableReading:
         try:
             if self._shares_snapshot and self._waiting:
                 first, *others = (scan for scan, _ in self._waiting)
-                if self.spec.needs_leaders_time:
+                if self.spec.chooses_snapshot:
                     await hear_from_leaders(self._cluster, self.table, self.spec, [scan.tablet for scan in others])
                 self._open.add(first)
                 await first.open()

@@ -56,7 +56,7 @@ from kudu_storage.schema.coverage import ranges_overlap
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.changes.checkpoints import Checkpoint
 from kudu_storage.table.changes.events import Deleted, RangeAdded, RangeDropped, SchemaChanged, Upserted
-from kudu_storage.table.wire_conditions import VERSION_COLUMN
+from kudu_storage.table.column_settings import TTL, VERSION_COLUMN
 lazy from kudu_storage.client.client import Client, Table
 lazy from kudu_storage.client.cluster.tables import TableInfo
 lazy from kudu_storage.table.changes.checkpoints import Bounds
@@ -226,6 +226,9 @@ class Follower:
             _log.warning("table %r has no version column while it follows its source. Before applications write to it, "
                          "set %s to %r with `table set_extra_config`", target.name, VERSION_COLUMN,
                          source.version_column)
+        if (ttl := source.info.extra_configs.get(TTL)) and TTL not in target.info.extra_configs:
+            _log.warning("table %r gets its deletes from its source. Before applications write to it, set %s to %r "
+                         "with `table set_extra_config`", target.name, TTL, ttl)
         return CopyState(source.id, self._table_name, columns)
 
 

@@ -13,7 +13,7 @@ from dataclasses import replace
 from typing import Final
 
 from kudu_storage.client.admin.internal_tables import temporary_name
-from kudu_storage.client.admin.policy_copy import carry_policy, carry_version_column
+from kudu_storage.client.admin.policy_copy import carry_column_settings, carry_policy
 from kudu_storage.client.backup import layout
 from kudu_storage.client.backup.chains import StoredBackup, backups_of, intact_before, newest_chain
 from kudu_storage.client.backup.definition import add_ranges, all_mutable, alter, create_like
@@ -138,7 +138,7 @@ def restore_chain(client: Client, chain: Sequence[StoredBackup], keys: Keys, *, 
     try:
         client.run(carry_policy(client.cluster, stored, table, timeout_s))
         # Only now, because a later backup may have a row with the same or a lower version.
-        client.run(carry_version_column(client.cluster, stored, table, timeout_s))
+        client.run(carry_column_settings(client.cluster, stored, table, timeout_s))
         return client.table_from(client.run(alter(
             client.cluster, table, _completion(stored, name, restore_owner=restore_owner), timeout_s)))
     except ClusterError as error:

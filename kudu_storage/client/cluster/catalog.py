@@ -23,8 +23,8 @@ from kudu_storage.common.protos import pb
 from kudu_storage.errors import ClusterError, KuduNotAuthorized, KuduNotFound
 from kudu_storage.schema.builder import without_column_ids
 from kudu_storage.schema.schema import Schema
+from kudu_storage.table.column_settings import TTL, VERSION_COLUMN
 from kudu_storage.table.evolution import Alterations
-from kudu_storage.table.wire_conditions import VERSION_COLUMN
 
 _log = logging.getLogger(__name__)
 # Between two questions whether the masters are done.
@@ -241,7 +241,9 @@ def _put_alterations(needed: Alterations, request: pb.AlterTableRequestPB) -> li
 
 
 def _advised(error: ClusterError) -> ClusterError:
-    """Add what is needed to the refusal of a master that does not know version columns."""
+    """Add what is needed to the refusal of a master that does not know version columns or a ttl."""
     if error.detail.endswith(f"invalid extra configuration property: {VERSION_COLUMN}"):
         error.advice = "masters and tablet servers of kudu-storage 0.4 or newer, which a version column needs"
+    elif error.detail.endswith(f"invalid extra configuration property: {TTL}"):
+        error.advice = "masters and tablet servers of kudu-storage 0.8 or newer, which a ttl needs"
     return error

@@ -15,6 +15,7 @@
 Runs on the event loop.
 """
 import asyncio
+import math
 from collections.abc import Iterable
 from dataclasses import dataclass, replace
 from typing import Final
@@ -22,11 +23,13 @@ from typing import Final
 from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.change_watch import ChangeWatch, Checked
 from kudu_storage.client.cluster.deadlines import Deadline
+from kudu_storage.client.cluster.following import require_not_replaced
 from kudu_storage.client.cluster.table_scan import TableScan, hear_from_leaders
 from kudu_storage.client.cluster.tables import TableInfo
 from kudu_storage.client.cluster.tablet_scan import AT_SNAPSHOT, ScanSpec
 from kudu_storage.client.cluster.tablets import Tablet, TabletMap
 from kudu_storage.client.cluster.vanished_tablets import vanished_tablets
+from kudu_storage.common.hybrid_time import from_micros
 from kudu_storage.errors import ClusterError, HistoryDiverged, KuduInvalidArgument, KuduNotFound
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.changes.iterator import IDLE_CHECKPOINT_S
@@ -58,10 +61,11 @@ class ChangeFeed:
 
     def __init__(self, cluster: Cluster, table: TableInfo, rounds: Rounds, *, timeout_s: float,
                  poll_interval_s: float) -> None:
-        self.cluster, self._table, self.rounds = cluster, table, rounds
+        self.cluster, self._table, self._opened, self.rounds = cluster, table.unbound, table, rounds
         self._timeout_s, self._poll_interval_s = timeout_s, poll_interval_s
         self.refuses_replaced = False
-        self._watch = ChangeWatch(cluster, table)
+        self._made_at = cluster.time()
+        self._watch = ChangeWatch(cluster, self._table)
         self._tablets: dict[str, Tablet] = {}
         self._schema: Schema | None = None  # as the master last reported it
         self._schema_version = 0
@@ -134,7 +138,9 @@ class ChangeFeed:
             found = await self.cluster.locations.map_of(self._table, Deadline(self._timeout_s), newer_than=now)
         except KuduNotFound as error:
             raise self._dropped() from error
-        self._table, self._looked_up_at = found.table, now
+        if (binding := self._opened.binding) is not None and binding.name != found.table.name:
+            await require_not_replaced(self.cluster, self._opened, Deadline(self._timeout_s))
+        self._table, self._looked_up_at = found.table.unbound, now
         self._tablets = {tablet.id: tablet for tablet in found.tablets}
         return found
 
@@ -149,6 +155,9 @@ class ChangeFeed:
     async def _begin(self) -> None:
         self._began_at = asyncio.get_running_loop().time()
         until = 0 if self.rounds.is_pinned else await self._pick_end()
+        if self.rounds.start:       # The servers' time when the stream was made, but after what the client had seen.
+            waited_us = math.ceil((self.cluster.time() - self._made_at) * 1e6)
+            self.rounds.start = max(self.rounds.start, until - from_micros(waited_us))
         layout = await self._look_up()      # The end is picked first, so that no tablet is missed.
         await self._require_no_lost_tablet(layout)
         await self._require_safe_diff_scans(layout)

@@ -7,10 +7,10 @@ from kudu_storage.table.linearizable import require_latest
 
 Consistency = Literal["linearizable", "local"]
 # The advice for a read that has timed out for lack of a leader.
-ASK_FOR_LESS: Final = ("starting the servers that are down, because no majority has confirmed a leader. SQL, ordered "
-                       'scans and writes need one. Other reads do not if they may miss writes: pass '
-                       'consistency="local" to a lookup, count(), scan() or scanner(), or to table() for its frames '
-                       "and datasets, or pass --replica_selection=CLOSEST to `table scan`")
+ASK_FOR_LESS: Final = ("starting the servers that are down, because no majority has confirmed a leader. Writes "
+                       'need one. Reads do not if they may miss writes: pass '
+                       'consistency="local" to a lookup, count(), scan() or scanner(), or to table() for its sql(), '
+                       "frames and datasets, or pass --replica_selection=CLOSEST to `table scan`")
 
 
 class ReadLevel(Enum):

@@ -7,23 +7,25 @@ every combination of those values, and the rows that were not asked for are drop
 - The cached tablet map is used until it fails, so a lookup usually needs no master. Keys whose tablet is gone are
   routed again. A key is in no range only if a map that is newer than the lookup says so.
 - Requests have a bounded size. A tablet with more keys gets several, one after the other.
+- Several requests read one snapshot, which has all acknowledged writes. Those of a local lookup do not.
 - A lookup of one key's latest row is a direct call (direct_calls.py).
 - A leader that cannot check that it still is one is taken from a map as fresh as a scan's (leader_search.py).
 Runs on the event loop.
 """
 from array import array
 from collections.abc import Iterable, Sequence
-from functools import partial
+from functools import cached_property, partial
 from typing import Any, Final
 
 from kudu_storage._native.rows import KeyEncoder, RoutedRows, RowBatch, RowLayout, RowLookup, WantedKeys
 from kudu_storage.client.cluster.attempts import Attempt
 from kudu_storage.client.cluster.consistency import ReadLevel
 from kudu_storage.client.cluster.deadlines import Deadline
+from kudu_storage.client.cluster.following import TableReplaced
 from kudu_storage.client.cluster.leader_search import LEADER_READS, REQUIRES_BARRIER, REQUIRES_LEADER
 from kudu_storage.client.cluster.metrics import Metrics
 from kudu_storage.client.cluster.servers import TABLET_SERVER
-from kudu_storage.client.cluster.table_scan import MAP_FRESH_S, all_or_none
+from kudu_storage.client.cluster.table_scan import MAP_FRESH_S, all_or_none, hear_from_leaders
 from kudu_storage.client.cluster.tables import TableInfo
 from kudu_storage.client.cluster.tablet_scan import (
     AT_SNAPSHOT,
@@ -40,6 +42,8 @@ from kudu_storage.errors import InvalidArgument, KuduNotFound, RpcError
 from kudu_storage.rpc.connection import Reply
 from kudu_storage.rpc.core.framing import Method
 from kudu_storage.schema.schema import Schema
+from kudu_storage.table.key_ranges import KeyRanges
+from kudu_storage.table.marks import mark_field
 from kudu_storage.table.result import Row, row_type
 lazy from kudu_storage.client.cluster.cluster import Cluster
 
@@ -58,10 +62,18 @@ class TableKeys:
         self.table, self.names, self.row_type = table, table.schema.primary_keys(), row_type(table.schema)
         # They differ only in what their requests require of the replica.
         self.one_row, self.leaders_row, self.linearizable_row = (
-            RowLookup(table.client_schema, self.row_type, projection_of(table.client_schema) + requirement, BATCH_BYTES)
-            for requirement in (b"", REQUIRES_LEADER, REQUIRES_BARRIER))
+            map(self.lookup_with, (b"", REQUIRES_LEADER, REQUIRES_BARRIER)))
         self._encoder = KeyEncoder(RowLayout(table.schema))
         self._empty = RowBatch(Schema(tuple(table.client_schema.key_columns)))
+
+    def lookup_with(self, fields: bytes) -> RowLookup:
+        """Return what looks up one row with these further fields of a NewScanRequestPB."""
+        schema, mark = self.table.client_schema, mark_field(self.table.mark)
+        return RowLookup(schema, self.row_type, projection_of(schema) + fields + mark, BATCH_BYTES)
+
+    @cached_property
+    def ranges(self) -> KeyRanges:
+        return KeyRanges(self.table.schema, self.table.id)
 
     def wanted(self, keys: Iterable[Any]) -> WantedKeys:
         """Raises InvalidArgument for a key that the table cannot have."""
@@ -131,6 +143,7 @@ class Lookup:
         tablets, positions = await self._first_map(), None
         while True:
             parts, uncovered = tablets.router.split(self._keys.batch, positions)
+            await self._choose_snapshot(tablets, parts)
             await all_or_none([self._read_part(tablets.tablets[part.tablet], part) for part in parts])
             if tablets.made_at <= deadline.began_at:
                 self._unread.extend(uncovered)
@@ -154,13 +167,26 @@ class Lookup:
                                      self._deadline)
         return locations.cached_map(self._table) or tablets
 
+    @property
+    def _request_keys_max(self) -> int:
+        key_bytes = self._keys.key_bytes_max + _CELL_OVERHEAD_BYTES * self._table.schema.key_column_count
+        return max(1, REQUEST_BYTES_MAX // key_bytes)
+
+    async def _choose_snapshot(self, tablets: TabletMap, parts: Sequence[RoutedRows]) -> None:
+        if self._snapshot is None and self._level is not ReadLevel.LOCAL and (
+                len(parts) > 1 or (parts and parts[0].count > self._request_keys_max)):
+            spec = ScanSpec(self._table.client_schema, timeout_s=self._deadline.left_s, level=self._level)
+            asked = [tablets.tablets[part.tablet] for part in parts]
+            snapshot = await hear_from_leaders(self._cluster, self._table, spec, asked)
+            self._snapshot = None if all(tablet.is_gone for tablet in asked) else snapshot
+
     async def _read_part(self, tablet: Tablet, part: RoutedRows) -> None:
-        positions, keys = part.positions_in_batch(), self._keys
-        key_bytes = keys.key_bytes_max + _CELL_OVERHEAD_BYTES * self._table.schema.key_column_count
-        step = max(1, REQUEST_BYTES_MAX // key_bytes)
+        positions, keys, step = part.positions_in_batch(), self._keys, self._request_keys_max
         for first in range(0, len(positions), step):
             try:
                 await self._scan(tablet, list(map(keys.distinct.__getitem__, positions[first:first + step])))
+            except TableReplaced:
+                raise
             except KuduNotFound as error:
                 # Its range or its table was dropped. A master may still name the tablet for a moment.
                 await self._deadline.pause(error, f"looking up keys in {self._table.name}")

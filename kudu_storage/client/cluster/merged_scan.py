@@ -18,11 +18,11 @@ from typing import Final
 from kudu_storage._native.rows import BlockFilter, BlockMerge, ColumnBlock
 from kudu_storage.client.cluster.table_scan import OPENING_MAX, TableScan, in_key_order
 from kudu_storage.client.cluster.tables import TableInfo
-from kudu_storage.client.cluster.tablet_scan import BATCH_BYTES, ScanSpec, TabletScan, scan_closed
+from kudu_storage.client.cluster.tablet_scan import BATCH_BYTES, ScanSpec, TabletScan, scan_closed, with_columns
 from kudu_storage.client.cluster.tablets import Tablet
 from kudu_storage.common.limits import KIB, MIB
 from kudu_storage.errors import KuduNotFound
-from kudu_storage.table.keyed_columns import KeyedColumns, with_key
+from kudu_storage.table.keyed_columns import KeyedColumns
 from kudu_storage.table.scan_position import ScanPosition
 lazy from kudu_storage.client.cluster.cluster import Cluster
 
@@ -53,7 +53,7 @@ class MergedScan(TableScan):
     def __init__(self, cluster: Cluster, table: TableInfo, spec: ScanSpec, *,
                  tablets: list[Tablet] | None = None) -> None:
         schema = table.client_schema
-        read = schema.project(with_key(schema, spec.columns.names))
+        read = with_columns(table, spec, schema.primary_keys())
         super().__init__(cluster, table, replace(spec, columns=read), tablets=tablets)
         self._columns = KeyedColumns(schema, read, spec.columns)
         self._empty = ColumnBlock.from_tuples(read, [])
@@ -71,7 +71,7 @@ class MergedScan(TableScan):
 
     def position(self, unread_count: int = 0) -> ScanPosition:
         """Return the position after the rows that were handed out, except for the last ones of the last batch."""
-        return ScanPosition.of(self._table.id, 0, self.snapshot or 0, None,
+        return ScanPosition.of(self._table.id, 0, self.snapshot or 0, self.spec.since,
                                self._last_key(self._last_handed_out, unread_count), descending=self.spec.descending)
 
     def _last_key(self, block: ColumnBlock | None, unread_count: int = 0) -> bytes | None:

@@ -26,6 +26,7 @@ class PredicateTypes:
 
     def __init__(self, cluster: Cluster, table: TableInfo, spec: ScanSpec) -> None:
         self._cluster, self._table, self._timeout_s = cluster, table, spec.timeout_s
+        self._is_local = spec.is_local
         unprojected = [name for name in _compared_columns(spec) if spec.columns.find(name) is None]
         self._columns = [column for column in table.schema if column.name in unprojected and not column.is_key] \
             if unprojected else []
@@ -35,7 +36,13 @@ class PredicateTypes:
         """Call before opening a tablet's scanner. Raises KuduInvalidArgument if a column has another type now."""
         if not self._columns or (now := asyncio.get_running_loop().time()) < self._checked_at + _VALID_S:
             return
-        current = await self._cluster.open_table(self._table.name, Deadline(self._timeout_s), table_id=self._table.id)
+        current, deadline = self._table, Deadline(self._timeout_s)
+
+        async def ask(deadline: Deadline) -> None:
+            nonlocal current
+            current = await self._cluster.open_table(self._table.name, deadline, table_id=self._table.id)
+
+        await (self._cluster.leader_checks.ask_masters(ask, deadline) if self._is_local else ask(deadline))
         for column in self._columns:
             if (position := current.schema.find(column.name)) is not None:      # servers refuse an unknown column
                 try:

@@ -6,6 +6,8 @@
 Runs on the event loop.
 """
 import asyncio
+from collections.abc import Sequence
+from dataclasses import replace
 from typing import Final
 
 from kudu_storage._native.rows import ColumnBlock
@@ -14,26 +16,36 @@ from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.merged_scan import MergedScan
 from kudu_storage.client.cluster.tables import TableInfo
 from kudu_storage.client.cluster.tablet_scan import AT_SNAPSHOT, LATEST, ScanSpec
+from kudu_storage.client.cluster.tablets import Tablet
 from kudu_storage.table.key_ranges import WantedRange, implied_predicates, least_key_from
+from kudu_storage.table.predicates import Predicate
 lazy from kudu_storage.client.cluster.cluster import Cluster
 
 # A batch's own timeout gets to expire first, because its error names the cause.
 _GRACE_S: Final = 0.05
 
 
-async def read_range(cluster: Cluster, table: TableInfo, keys: WantedRange, snapshot: int | None, timeout_s: float,
-                     level: ReadLevel) -> list[ColumnBlock]:
-    """Raises ClusterError."""
+def range_spec(table: TableInfo, keys: WantedRange, predicates: Sequence[Predicate] = ()) -> ScanSpec | None:
+    """Return None if the range has no key."""
     schema = table.client_schema
     lower = least_key_from(schema, keys.lower)
     upper = None if keys.upper is None else least_key_from(schema, keys.upper)
     if keys.is_empty or lower is None or lower == upper:
+        return None
+    return ScanSpec(schema if keys.names is None else schema.project(keys.names), tuple(predicates),
+                    lower_key=lower if keys.lower else b"", upper_key=upper or b"", limit=keys.limit, by_key=True,
+                    implied=implied_predicates(schema, keys), merges=True, descending=keys.is_descending)
+
+
+async def read_whole(cluster: Cluster, table: TableInfo, spec: ScanSpec | None, snapshot: int | None, timeout_s: float,
+                     level: ReadLevel = ReadLevel.CONFIRMED, *, tablets: list[Tablet] | None = None
+                     ) -> list[ColumnBlock]:
+    """Return the rows of a range_spec(). Raises ClusterError."""
+    if spec is None:
         return []
-    scan = MergedScan(cluster, table, ScanSpec(
-        schema if keys.names is None else schema.project(keys.names), lower_key=lower if keys.lower else b"",
-        upper_key=upper or b"", implied=implied_predicates(schema, keys), limit=keys.limit, snapshot=snapshot,
-        read_mode=LATEST if level is ReadLevel.LOCAL else AT_SNAPSHOT, by_key=True, merges=True, timeout_s=timeout_s,
-        level=level))
+    scan = MergedScan(cluster, table, replace(spec, snapshot=snapshot, timeout_s=timeout_s, level=level,
+                                              read_mode=LATEST if level is ReadLevel.LOCAL else AT_SNAPSHOT),
+                      tablets=tablets)
     blocks, deadline, limit = [], Deadline(timeout_s), asyncio.timeout(timeout_s + _GRACE_S)
     try:
         async with limit:

@@ -1,7 +1,8 @@
 """A scan of a table, which reads its tablets one after the other or several at a time.
 
 - A snapshot scan reads all tablets at one timestamp, which the first server chooses. Clocks differ, so a scan of the
-  leaders first hears from those of the other tablets. Its timestamp is then after all acknowledged writes.
+  leaders first hears from those of the other tablets. Its timestamp is then after all acknowledged writes. A local scan
+  takes the latest snapshot that all its replicas have, unless that lacks a write of this client.
 - A scan that has failed stays failed: the rows of its other tablets would be an incomplete result.
 - Memory holds one batch for each tablet that is being read, however large the table is.
 - Only RPCs are read ahead. Waits and retries run within next_batch(), so a reader's pause uses up no timeout.
@@ -16,7 +17,6 @@ Runs on the event loop.
 import asyncio
 from collections import deque
 from collections.abc import Coroutine, Iterable, Sequence
-from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from typing import Any, Final
@@ -25,10 +25,11 @@ from kudu_storage._native.rows import ColumnBlock
 from kudu_storage.client.cluster.attempts import PATIENCE_S
 from kudu_storage.client.cluster.consistency import ASK_FOR_LESS, ReadLevel
 from kudu_storage.client.cluster.deadlines import Deadline
+from kudu_storage.client.cluster.following import TableReplaced
 from kudu_storage.client.cluster.metrics import Metrics
 from kudu_storage.client.cluster.predicate_types import PredicateTypes
 from kudu_storage.client.cluster.tables import TableInfo
-from kudu_storage.client.cluster.tablet_scan import AT_SNAPSHOT, ScanSpec, TabletScan, scan_closed
+from kudu_storage.client.cluster.tablet_scan import AT_SNAPSHOT, LATEST, ScanSpec, TabletScan, scan_closed
 from kudu_storage.client.cluster.tablets import Tablet, TabletMap, TabletServer
 from kudu_storage.common.background.tasks import shielded, start_task
 from kudu_storage.errors import KuduNotFound, KuduTimedOut, ServerTooBusy
@@ -67,23 +68,49 @@ async def _recent_map(cluster: Cluster, table: TableInfo, spec: ScanSpec) -> Tab
         raise
 
 
-async def hear_from_leaders(cluster: Cluster, table: TableInfo, spec: ScanSpec, tablets: Sequence[Tablet]) -> None:
-    """Advance the client's latest timestamp past all acknowledged writes of the tablets. Raises ClusterError."""
-    # A scan without columns needs the privilege to read them all.
-    probe = ScanSpec(spec.columns.project(spec.columns.names[:1]), limit=0, timeout_s=spec.timeout_s,
-                     level=spec.level if spec.level is ReadLevel.STRICT else ReadLevel.CONFIRMED)
-    unheard = iter(tablets)
+async def hear_from_leaders(cluster: Cluster, table: TableInfo, spec: ScanSpec, tablets: Sequence[Tablet]) -> int:
+    """Return a snapshot with all acknowledged writes of the tablets, which the client observes. Raises ClusterError."""
+    level = spec.level if spec.level is ReadLevel.STRICT else ReadLevel.CONFIRMED
+    scans = await _probed(cluster, table, spec, tablets, limit=0, level=level)
+    return max((scan.server_time for scan in scans), default=0) + 1
+
+
+async def time_between_writes(cluster: Cluster, table: TableInfo, timeout_s: float) -> int:
+    """Return a hybrid time after all acknowledged writes, and before all later ones. Raises ClusterError."""
+    spec = ScanSpec(table.client_schema, timeout_s=timeout_s, needs_all_ranges=True)
+    if not (tablets := await tablets_with_matches(cluster, table, spec)):
+        return await cluster.leaders_now((), Deadline(timeout_s))
+    snapshot = await hear_from_leaders(cluster, table, spec, tablets)
+    await _probed(cluster, table, spec, tablets, limit=1, snapshot=snapshot)        # which closes that snapshot
+    return snapshot
+
+
+async def _local_snapshot(cluster: Cluster, table: TableInfo, spec: ScanSpec, tablets: Sequence[Tablet]) -> int | None:
+    scans = await _probed(cluster, table, spec, tablets, limit=1, by_key=True, read_mode=LATEST, level=ReadLevel.LOCAL)
+    written = max((cluster.propagation.last_writes.get(tablet.id, 0) for tablet in tablets), default=0)
+    return max(min(found), written + 1) if (found := [scan.snapshot for scan in scans if scan.snapshot]) else None
+
+
+async def _probed(cluster: Cluster, table: TableInfo, spec: ScanSpec, tablets: Sequence[Tablet],
+                  **settings: Any) -> list[TabletScan]:
+    """Scan one column of each tablet. A scan without columns needs the privilege to read them all."""
+    stored = spec.columns.names if spec.since is None else spec.columns.names[:-1]
+    probe = ScanSpec(spec.columns.project(stored[:1]), timeout_s=spec.timeout_s, **settings)
+    scans = [TabletScan(cluster, table, tablet, probe, Metrics(), set()) for tablet in tablets]
+    unheard = iter(scans)
 
     async def hear() -> None:
-        for tablet in unheard:
-            scan = TabletScan(cluster, table, tablet, probe, Metrics(), set())
+        for scan in unheard:
             try:
-                with suppress(KuduNotFound):        # The scan itself deals with a dropped tablet.
-                    await scan.next_batch()
+                await scan.next_batch()
+            except KuduNotFound as error:       # The scan itself deals with a dropped tablet.
+                if isinstance(error, TableReplaced):
+                    raise
             finally:
                 await scan.close()
 
     await all_or_none([hear() for _ in tablets[:OPENING_MAX]])
+    return scans
 
 
 async def all_or_none(reads: Sequence[Coroutine[Any, Any, None]]) -> None:
@@ -191,7 +218,9 @@ class TableScan:
             found = await _recent_map(self.cluster, self._table, self.spec)
             self._cached_map = found if found.made_at < began_at else None
             self._waiting = deque(() if self._is_closed else matching(found, self.spec))
-        if self.spec.needs_leaders_time and not self._reading:
+        if self.spec.chooses_snapshot and not self._reading and self.spec.is_local:
+            self.snapshot = await _local_snapshot(self.cluster, self._table, self.spec, [*self._waiting])
+        elif self.spec.chooses_snapshot and not self._reading:
             await hear_from_leaders(self.cluster, self._table, self.spec, [*self._waiting][1:])
         while True:
             await self._start_tablets(1)
@@ -208,7 +237,7 @@ class TableScan:
             if first.snapshot is not None:
                 self.snapshot = first.snapshot
             break
-        self._is_open = True
+        self._is_open, self._table = True, self._table.unbound      # A scan that has begun goes on after a swap.
 
     async def _replace_dropped(self, failed: Tablet) -> bool:
         """Go on with the table's current tablets after one was not found. Returns False if the scan must fail."""

@@ -1,18 +1,28 @@
 """The metadata of an open table, as the master described it."""
-from dataclasses import dataclass, field
+import weakref
+from collections.abc import Callable
+from dataclasses import dataclass, field, replace
 from functools import cached_property, lru_cache
-from typing import Final
+from typing import Final, NamedTuple
 
 from kudu_storage._native.rows import RowBatch
 from kudu_storage.common.protos import pb
 from kudu_storage.schema.builder import without_column_ids
 from kudu_storage.schema.partition import PartitionSchema
 from kudu_storage.schema.schema import Schema
-from kudu_storage.table.wire_conditions import VERSION_COLUMN
+from kudu_storage.table.column_settings import VERSION_COLUMN
+from kudu_storage.table.marks import mark_field, mark_of
 
 # SQL opens its tables for each query, and converting their schemas takes longer than the RPC. So many are kept.
 _SCHEMAS_KEPT: Final = 64
 _without_column_ids = lru_cache(_SCHEMAS_KEPT)(without_column_ids)
+
+
+class Binding(NamedTuple):
+    """What ties a program's table to the name by which it was opened (following.py)."""
+
+    name: str
+    follow: weakref.WeakMethod[Callable[[TableInfo], None]] | None = None       # of a table that follows alterations
 
 
 @dataclass(frozen=True)
@@ -28,6 +38,21 @@ class TableInfo:
     comment: str = ""
     extra_configs: dict[str, str] = field(default_factory=dict)
     partitions_bytes: bytes = b""       # the master's serialized PartitionSchemaPB, for scan tokens
+    binding: Binding | None = field(default=None, compare=False, repr=False)
+
+    def bound(self, binding: Binding | None) -> TableInfo:
+        return replace(self, binding=binding)
+
+    @cached_property
+    def unbound(self) -> TableInfo:
+        """The table for requests that need no mark."""
+        return self.bound(None)
+
+    @cached_property
+    def mark(self) -> bytes:
+        """What its requests carry, so that a tablet notices an alteration that concerns them. It may be empty."""
+        binding = self.binding
+        return b"" if binding is None else mark_of(binding.name, None if binding.follow is None else self.schema)
 
     @cached_property
     def client_schema(self) -> Schema:
@@ -36,12 +61,12 @@ class TableInfo:
 
     @cached_property
     def client_schema_bytes(self) -> bytes:
-        """The client schema as a serialized SchemaPB."""
+        """The client schema as a serialized SchemaPB, with the mark."""
         message = pb.SchemaPB()
         self.client_schema.to_pb(message)
         for column in message.columns:      # of no use for reading rows, and a server compares no more than it must
             column.ClearField("comment")
-        return bytes(message.SerializeToString())
+        return bytes(message.SerializeToString()) + mark_field(self.mark)
 
     @cached_property
     def version_column(self) -> str | None:

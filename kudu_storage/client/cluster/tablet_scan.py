@@ -34,6 +34,7 @@ from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.attempts import PATIENCE_S, Attempt, has_missed_alteration, leads_no_more
 from kudu_storage.client.cluster.consistency import ASK_FOR_LESS, ReadLevel
 from kudu_storage.client.cluster.deadlines import Deadline
+from kudu_storage.client.cluster.following import refuses_mark, require_not_replaced
 from kudu_storage.client.cluster.keep_alive import KeepAlive
 from kudu_storage.client.cluster.leader_search import LEADER_READS, REQUIRES_BARRIER, LeaderSearch
 from kudu_storage.client.cluster.metrics import Metrics
@@ -48,7 +49,8 @@ from kudu_storage.errors import CallTimeout, ClusterError, KuduTimedOut, Request
 from kudu_storage.rpc.channel import Channel
 from kudu_storage.rpc.proxy import Answer, CallOptions, Proxy, typed_method
 from kudu_storage.schema.keys import is_greatest_key
-from kudu_storage.schema.schema import Schema
+from kudu_storage.schema.schema import Schema, with_deleted_column
+from kudu_storage.table.marks import mark_field
 from kudu_storage.table.predicates import Predicate
 from kudu_storage.table.rankings import Ranking
 lazy from kudu_storage.client.cluster.cluster import Cluster
@@ -59,6 +61,7 @@ _UNORDERED, _ORDERED = 1, 2
 LEADER_ONLY, CLOSEST_REPLICA, FIRST_REPLICA = 1, 2, 3
 # kudu.tserver.TabletServerFeatures, and the flag of a request
 COLUMN_PREDICATES, _COLUMNAR_LAYOUT, _COLUMNAR_ROWS = 1, 5, 2
+_OUR_SERVER: Final = pb.WriteConditionsPB.CONDITIONAL_WRITES
 _IS_DELETED: Final = 18     # kudu.DataType of a diff scan's virtual column
 BATCH_BYTES: Final = 1 << 20
 # A scan that needs more than one batch is likely a long one, and each RPC costs both sides as much as copying a MiB.
@@ -97,12 +100,12 @@ class ScanSpec:
 
     @property
     def is_local(self) -> bool:
-        """Whether any replica will do. A new snapshot needs a majority anyway, so it is confirmed."""
-        return self.level is ReadLevel.LOCAL and self.read_mode != AT_SNAPSHOT
+        """Whether any replica will do."""
+        return self.level is ReadLevel.LOCAL
 
     @property
-    def needs_leaders_time(self) -> bool:
-        """Whether the scan chooses a snapshot that must have all acknowledged writes."""
+    def chooses_snapshot(self) -> bool:
+        """Whether the scan chooses a snapshot, which must have all acknowledged writes unless it is local."""
         return self.read_mode == AT_SNAPSHOT and self.snapshot is None and self.selection == LEADER_ONLY
 
     def doubtful(self, schema: Schema) -> list[Predicate]:
@@ -132,6 +135,7 @@ class TabletScan:
         self.spec = spec
         self.server: TabletServer | None = None     # that has the scanner, or had it last
         self.snapshot: int | None = spec.snapshot   # that the first server chose
+        self.server_time = 0                        # the server's clock at its last response
         self._cluster, self._table, self._metrics = cluster, table, metrics
         self._scanner = b""                         # its id there; empty: none is open
         self._calls = 0                             # made for it
@@ -143,9 +147,8 @@ class TabletScan:
         self._awaited = 0                           # the timestamp of the write that the server must wait for
         self._refusing = refusing
         self._search: LeaderSearch | None = None    # while the scan needs the leader
-        if spec.selection == LEADER_ONLY and spec.snapshot is None:
-            level = ReadLevel.CONFIRMED if spec.level is ReadLevel.LOCAL and not spec.is_local else spec.level
-            self._search = LeaderSearch(cluster.leader_checks, cluster.locations, tablet, level)
+        if spec.selection == LEADER_ONLY and (spec.snapshot is None or spec.is_local):
+            self._search = LeaderSearch(cluster.leader_checks, cluster.locations, tablet, spec.level)
         self._ahead: _ScanCall | None = None        # the RPC whose response has not been taken yet
         self._keep_alive: KeepAlive | None = None
         self._over = False
@@ -286,6 +289,10 @@ class TabletScan:
                 self._search.refused_by(server, knows_leader=reply.status.code == statuses.ILLEGAL_STATE)
                 deadline.note(f"{server.address}: {reply.status.message}", what)
                 continue
+            if self._table.mark and refuses_mark(reply):
+                await require_not_replaced(self._cluster, self._table, deadline, may_be_outdated=self.spec.is_local)
+                self._table = self._table.unbound
+                continue
             next_ = after_tablet_error(reply.code, reply.status.code)
             if server is not None and not self._scanner and await self._cluster.propagation.was_too_far_ahead(
                     self._propagated, reply.status, self.tablet, server):
@@ -306,6 +313,9 @@ class TabletScan:
                 raise statuses.cluster_error(
                     statuses.NOT_SUPPORTED, f"{what}: {server.address} cannot scan in descending order",
                     advice="tablet servers of kudu-storage 0.4 or newer, or ORDER BY in client.sql()") from error
+            if _OUR_SERVER in error.unsupported_flags:
+                raise statuses.cluster_error(statuses.NOT_SUPPORTED, f"{what}: set_diff() cannot read {server.address}",
+                                             advice="changes(), which also reads Apache Kudu") from error
             if self._search is not None and LEADER_READS in error.unsupported_flags:
                 self._search.unsupported_by(server)
                 deadline.note(error, what)
@@ -419,7 +429,7 @@ class TabletScan:
                 response = await self._ask_for_schema_time(server, new, deadline)
                 if response.message.HasField("error"):
                     return response
-            elif self.snapshot is None and self.spec.by_key and self.spec.is_local:
+            elif self.spec.by_key and new.read_mode != AT_SNAPSHOT and self.spec.is_local:
                 response = await self._ask_for_latest_snapshot(server, new, flags, deadline)
                 if response.message.HasField("error"):
                     return response
@@ -477,7 +487,7 @@ class TabletScan:
         requirement = b"" if self._search is None else self._search.requirement(server)
         self._plan_recheck([] if requirement else spec.doubtful(self._table.client_schema))
         new.tablet_id = self.tablet.id.encode()
-        new.MergeFromString(projection_of(self._columns))
+        new.MergeFromString(projection_of(self._columns) + mark_field(self._table.mark))
         for predicate in spec.predicates:
             position = self._table.schema.find(predicate.column)
             assert position is not None
@@ -510,6 +520,8 @@ class TabletScan:
             flags.append(LEADER_READS)
         if spec.since is not None:
             new.snap_start_timestamp = spec.since
+            if spec.merges:     # Only a change stream can tell whether it would crash a server of Kudu.
+                flags.append(_OUR_SERVER)
             if spec.columns and self._table.schema.find((last := new.projected_columns[-1]).name) is None:
                 last.type, last.read_default_value = _IS_DELETED, b"\0"
         if spec.is_local and spec.read_mode == LATEST:      # A later timestamp could not be reached without a majority.
@@ -538,10 +550,11 @@ class TabletScan:
         """Choose the columns of the next scanner, and the predicates that the client evaluates again."""
         self._columns, self._recheck = self.spec.columns, None
         if doubtful:
-            names = list(dict.fromkeys([*self.spec.columns.names, *(one.column for one in doubtful)]))
-            self._columns = self._table.client_schema.project(names)
+            self._columns = with_columns(self._table, self.spec, [one.column for one in doubtful])
+            place = self._columns.names.index
             self._recheck = BlockFilter(self._columns, self.spec.columns,
-                                        [(names.index(one.column), one.kind, one.cells) for one in doubtful])
+                                        [(place(one.column), one.kind, one.cells) for one in doubtful],
+                                        list(map(place, self.spec.columns.names)))
 
     async def _go_on_after(self, next_: Next, trouble: ClusterError, server: TabletServer, deadline: Deadline,
                            what: str) -> None:
@@ -578,7 +591,7 @@ class TabletScan:
         """Record what a response says about the scanner as soon as it arrives; its rows may be taken much later."""
         if self._search is not None and not self._scanner:
             self._search.served_by(server)
-        self.server = server
+        self.server, self._table = server, self._table.unbound      # A scan that has begun goes on after a swap.
         if self._awaited:
             self._cluster.propagation.holders[self.tablet.id], self._awaited = (server.uuid, self._awaited), 0
         scanner = self._forget_scanner()
@@ -592,7 +605,8 @@ class TabletScan:
         self._ahead = None
         reply: pb.ScanResponsePB = response.message
         if reply.HasField("propagated_timestamp"):
-            self._cluster.observe(reply.propagated_timestamp)
+            self.server_time = reply.propagated_timestamp
+            self._cluster.observe(self.server_time)
         if reply.HasField("resource_metrics"):
             self._metrics.add(reply.resource_metrics)
         if reply.last_primary_key:
@@ -606,6 +620,13 @@ class TabletScan:
         if not (self._over or self._scanner or self.spec.descending) and self._last_key:        # after release()
             self._over = is_greatest_key(self._table.schema, self._last_key)
         return block
+
+
+def with_columns(table: TableInfo, spec: ScanSpec, names: Sequence[str]) -> Schema:
+    """Return a scan's columns, and those of these that it lacks. The last column of a diff scan stays the last."""
+    shown = spec.columns.names
+    read = table.client_schema.project(list(dict.fromkeys([*(shown if spec.since is None else shown[:-1]), *names])))
+    return read if spec.since is None else with_deleted_column(read, shown[-1])
 
 
 @lru_cache(64)

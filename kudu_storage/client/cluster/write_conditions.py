@@ -5,10 +5,11 @@ from typing import Any, Final, NamedTuple
 from kudu_storage._native.rows import RoutedRows, RowBatch
 from kudu_storage.common.protos import pb
 from kudu_storage.table.conditions import expected_rows_in
-from kudu_storage.table.wire_conditions import conditions_field, expected_rows_field
+from kudu_storage.table.wire_conditions import commit_field, conditions_field, expected_rows_field
 
 CONDITIONAL_WRITES: Final = pb.WriteConditionsPB.CONDITIONAL_WRITES
 _EXPECTED_ROWS: Final = pb.WriteConditionsPB.EXPECTED_ROWS
+_TRANSACTIONS: Final = pb.WriteConditionsPB.TRANSACTIONS
 
 
 class Extra(NamedTuple):
@@ -25,9 +26,12 @@ class BatchConditions:
     by_position: dict[int, Any] = field(default_factory=dict)
     is_atomic: bool = False
     batch: RowBatch | None = None
+    commit: tuple[int, int] | None = None       # the snapshot and the holder of a transaction
 
     def extra(self, part: RoutedRows, lacking: frozenset[int] = frozenset()) -> Extra:
         """Expected rows take the form that a server can check which lacks these flags. Apache Kudu gets none."""
+        if self.commit is not None:
+            return Extra(commit_field(*self.commit), (CONDITIONAL_WRITES, _TRANSACTIONS))
         given = self.by_position
         if (expected := expected_rows_in(given)) is None:
             own = {row: given[position] for row, position in enumerate(part.positions_in_batch())

@@ -22,6 +22,7 @@ from kudu_storage.client.cluster import statuses
 from kudu_storage.client.cluster.attempts import Attempt, call_leader, has_missed_alteration, leads_no_more, response_of
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.direct_calls import DIRECT_S
+from kudu_storage.client.cluster.following import refuses_mark, require_not_replaced
 from kudu_storage.client.cluster.retry_policy import Next, after_call, after_tablet_error
 from kudu_storage.client.cluster.servers import TABLET_SERVER
 from kudu_storage.client.cluster.state import ClusterState
@@ -309,6 +310,10 @@ class Writer:
             if not response.HasField("error"):
                 self._acknowledged(tablet, server, response)
                 return response
+            if table.mark and refuses_mark(response.error):
+                await require_not_replaced(cluster, table, deadline)
+                table, attempt = table.unbound, attempt + 1
+                continue
             status = response.error.status
             next_ = after_tablet_error(response.error.code, status.code)
             if await cluster.propagation.was_too_far_ahead(propagated, status, tablet, server) or \

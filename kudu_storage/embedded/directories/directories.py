@@ -33,11 +33,11 @@ from kudu_storage.embedded.directories.table import DirectoryTable
 from kudu_storage.embedded.directories.tables import layout_by_catalog, layout_by_replicas, newest
 from kudu_storage.errors import InvalidArgument, NotFound, TabletClosed
 from kudu_storage.fs.files.layout import CATALOG_TABLET
+from kudu_storage.table.history import checked_history_seconds
 from kudu_storage.table.sql.connection import Database, SqlConnection
 from kudu_storage.table.sql.lost_effects import run_alone
 from kudu_storage.table.sql.source import Source
 from kudu_storage.tablet.backends.view import SharedBlocks
-from kudu_storage.tablet.stores.history import checked_history_seconds
 
 _log = logging.getLogger(__name__)
 

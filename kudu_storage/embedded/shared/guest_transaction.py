@@ -6,8 +6,9 @@ from kudu_storage.common.time_limits import limited
 from kudu_storage.embedded.shared.guest_rows import GuestRows
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.conditions import Condition
+from kudu_storage.table.key_ranges import WantedRange
+from kudu_storage.table.predicates import Predicate
 from kudu_storage.table.result import Row, ScanResult, row_type
-from kudu_storage.tablet.scans.open_scan import Wanted
 
 
 class GuestStaging:
@@ -36,8 +37,8 @@ class GuestStaging:
         row: Row | None = self._link.call("get_staged", self._handle.id, self._rows.plain_key(key))
         return row and row_type(self._schema)(row)
 
-    def scan(self, wanted: Wanted) -> ScanResult:
-        result: ScanResult = self._link.call("scan_staged", self._handle.id, wanted)
+    def scan(self, keys: WantedRange, predicates: Sequence[Predicate]) -> ScanResult:
+        result: ScanResult = self._link.call("scan_staged", self._handle.id, tuple(keys), list(predicates))
         return result
 
     def commit(self) -> None:

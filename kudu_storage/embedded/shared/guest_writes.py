@@ -21,7 +21,7 @@ from kudu_storage.errors import (
 )
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.conditions import Cells
-from kudu_storage.tablet.writes.open_transactions import require_no_transaction
+from kudu_storage.table.open_transactions import require_no_transaction
 
 
 class GuestOperation:

@@ -36,6 +36,7 @@ from kudu_storage.table.changes.rounds import Rounds
 from kudu_storage.table.conditions import Cells, Condition
 from kudu_storage.table.key_ranges import WantedRange
 from kudu_storage.table.outcomes import with_verdicts
+from kudu_storage.table.predicates import Predicate
 from kudu_storage.table.result import Row
 from kudu_storage.tablet.backends.change_stream import TabletChangeStream
 from kudu_storage.tablet.backends.layout import DATA_DIRS_PER_TABLET
@@ -44,7 +45,6 @@ from kudu_storage.tablet.backends.opening import create_local, open_local
 from kudu_storage.tablet.backends.options import check_options
 from kudu_storage.tablet.backends.which_tablet import choose, find
 from kudu_storage.tablet.expiry import passes  # noqa: F401  # A takeover at exit or in a thread must not import.
-from kudu_storage.tablet.expiry.ttl import Ttl
 from kudu_storage.tablet.scans.open_scan import OpenScan, Wanted
 from kudu_storage.tablet.scans.range_reads import read_short_range
 from kudu_storage.tablet.scans.scanner import ScanRequest
@@ -58,11 +58,12 @@ METHODS: Final[dict[str, Callable[..., Any]]] = {
     "stats": LocalTabletBackend.stats, "checksum": LocalTabletBackend.checksum, "count": LocalTabletBackend.count,
     "compact": LocalTabletBackend.compact, "flush": LocalTabletBackend.flush, "now": LocalTabletBackend.now,
     "expire_rows": LocalTabletBackend.expire_rows, "set_history_seconds": LocalTabletBackend.set_history_seconds,
+    "_ttl": lambda tablet: tablet.ttl and tuple(tablet.ttl),
 }
-_QUICK_METHODS: Final = ("_estimate_rows", "_version_column", "stats")
-# The arguments that are not options of opening. admit() begins the expiry.
+_QUICK_METHODS: Final = ("_estimate_rows", "_version_column", "_ttl", "stats")
+# The arguments that are not options of opening. Only the pickles of release 0.7.0 have the last.
 _NOT_OPTIONS: Final = ("create", "must_create", "schema", "table_name", "tablet_id", "fs_data_dirs", "fs_metadata_dir",
-                       "fs_target_data_dirs_per_tablet", "ttl", "ttl_column_id")
+                       "fs_target_data_dirs_per_tablet", "ttl_column_id")
 _LOOKUPS: Final = ("contains", "get", "get_many")
 _QUICK_KEYS_MAX: Final = 100
 _PART_BYTES: Final = 2 * MIB
@@ -131,11 +132,9 @@ class TabletService(LogService):
         kept = {name: value for name, value in arguments.items()
                 if not (arguments.get("must_create") and name in of_creation)}
         kept.update(self.require_archive(arguments))
-        kept.pop("version_column", None)        # It may be altered before a later owner opens the tablet.
+        for name in "version_column", "ttl":        # They may be altered before a later owner opens the tablet.
+            kept.pop(name, None)
         self.tablet.scrub_by(arguments)
-        if (ttl := Ttl.of(arguments.get("ttl"))) is not None:       # It comes last, so that a refusal deletes no rows.
-            # Later owners get the column's id, because it may be renamed or dropped by then.
-            kept["ttl_column_id"] = self.tablet.expire_by(ttl, arguments.get("ttl_column_id"))
         return {**kept, "tablet_id": self.key, "table_name": None, "create": None}
 
     def close(self, left_by: str | None = None) -> None:
@@ -180,14 +179,14 @@ class TabletService(LogService):
         connection.send(message(DESCRIPTION, 0, encode(self.describe())))
 
     def serve_alter(self, request: GuestRequest, basis: tuple[Schema, int] | None, schema: Schema | None,
-                    table_name: str | None, timeout: float | None, *version_columns: str | None) -> Aside:
+                    table_name: str | None, timeout: float | None, settings: dict[str, Any]) -> Aside:
         """Switch to a schema that a guest has computed from `basis`, the schema and the next column id.
 
         The result is None, or else the current basis, from which the guest has to compute it again.
         """
         def alter() -> tuple[Schema, int] | None:
             try:
-                self.alter(_ComputedAlterer(basis, schema, table_name, list(version_columns)), timeout)
+                self.alter(_ComputedAlterer(basis, schema, table_name, settings), timeout)
             except _OutdatedBasis as outdated:
                 return outdated.basis
             return None
@@ -286,8 +285,9 @@ class TabletService(LogService):
     def serve_get_staged(self, request: GuestRequest, handle: int, key: object) -> Row | None:
         return _staged(request, handle).get(key)
 
-    def serve_scan_staged(self, request: GuestRequest, handle: int, wanted: Wanted) -> Aside:
-        return Aside(functools.partial(_staged(request, handle).scan, wanted))
+    def serve_scan_staged(self, request: GuestRequest, handle: int, keys: tuple[Any, ...],
+                          predicates: list[Predicate]) -> Aside:
+        return Aside(functools.partial(_staged(request, handle).scan, WantedRange(*keys), predicates))
 
     def serve_commit(self, request: GuestRequest, handle: int) -> AfterLog | None:
         if request.announcement is not None and self._is_applied(*request.announcement):
@@ -370,9 +370,9 @@ class _ComputedAlterer(SchemaAlterer):
     """Stands in for a guest's alterer, whose steps are functions and cannot be sent."""
 
     def __init__(self, basis: tuple[Schema, int] | None, result: Schema | None, table_name: str | None,
-                 version_columns: list[str | None]) -> None:
+                 settings: dict[str, Any]) -> None:
         super().__init__()
-        self._version_columns = version_columns
+        self._settings = settings
         self._basis, self._result, self._table_name = basis, result, table_name
 
     def schema(self, schema: Schema, next_id: int) -> Schema:

@@ -39,7 +39,7 @@ from kudu_storage.recovery.rebuilds.rebuild import (
     write_replica,
 )
 from kudu_storage.schema.rules import check_table_name
-from kudu_storage.table.conditions import store_version_column_id, version_column_id, version_column_name
+from kudu_storage.table.column_settings import copy_settings
 from kudu_storage.table.row_digest import RowDigest
 from kudu_storage.tablet.bootstrap.log_replay import Replay, ReplayOptions, run_replay
 from kudu_storage.tablet.bootstrap.read_replica import ReadReplica
@@ -103,10 +103,9 @@ def replay_for_new_tablet(files: TabletFiles, blocks: BlockManager | None, optio
 
 
 def with_config(found: SettledRows, config: pb.TableExtraConfigPB) -> SettledRows:
-    """Return the rows with a configuration that may be of a later time, less a version column that they lack."""
+    """Return the rows with a configuration that may be of a later time, less the settings of columns they lack."""
     config = pb.TableExtraConfigPB.FromString(config.SerializeToString())
-    if version_column_name(found.tablet.schema, version_column_id(config)) is None:
-        store_version_column_id(config, None)
+    copy_settings(config, config, found.tablet.schema)
     return found._replace(rows=replace(found.rows, extra_config=config))
 
 
@@ -169,11 +168,10 @@ def _superblock(found: SettledRows, table_name: str, table_id: str, cut_at: int 
     message.CopyFrom(found.superblock.message)
     message.tablet_id, message.table_id, message.table_name = tablet_id.encode(), table_id.encode(), table_name
     message.ClearField("txn_metadata")
-    counter, version_id = stored_counter(message), version_column_id(message.extra_config)
+    counter = stored_counter(message)
     message.DiscardUnknownFields()      # the terms of the old group
     store_counter(message, counter)
-    if version_column_name(found.tablet.schema, version_id) is not None:        # It may have been added after the time.
-        store_version_column_id(message.extra_config, version_id)
+    copy_settings(found.superblock.message.extra_config, message.extra_config, found.tablet.schema)
     store_history(message, cut_at or found.tablet.history.mark, ())
     return message
 

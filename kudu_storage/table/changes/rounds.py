@@ -16,13 +16,14 @@ again.
 - A catalog that was restored or rebuilt may lack tablets that were not dropped. So before a round, the caller also asks
   why tablets are gone.
 """
+import time
 from collections import deque
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from typing import Final
 
 from kudu_storage._native.rows import BlockFilter, ColumnBlock
-from kudu_storage.common.hybrid_time import to_datetime
+from kudu_storage.common.hybrid_time import from_micros, to_datetime
 from kudu_storage.common.opid import AppliedPoint
 from kudu_storage.errors import CheckpointExpired, HistoryDiverged, InvalidCheckpoint
 from kudu_storage.schema.partition import PartitionSchema
@@ -65,14 +66,17 @@ class Rounds:
         events: What the consumer has yet to take.
         position: The position of the last checkpoint, and the current round's end.
         is_pinned: Whether the consumer may have events of the current round, which must then keep its end.
+        start: For `since="now"`, the end of the first round, which has no events. Otherwise 0.
         has_ended: Whether a stream that does not follow the table has caught up.
 
     Raises:
         InvalidCheckpoint: `since` is corrupt or belongs to another table.
     """
 
-    def __init__(self, table_id: str, table_name: str, since: str | None, *, follow: bool) -> None:
-        self.position = position = Position(table_id) if since is None else position_of(since)
+    def __init__(self, table_id: str, table_name: str, since: str | None, *, follow: bool,
+                 now: Callable[[], int] = lambda: from_micros(time.time_ns() // 1000)) -> None:
+        self.start = now() if since == "now" else 0
+        self.position = position = Position(table_id) if since is None or self.start else position_of(since)
         if position.table_id != table_id:
             raise InvalidCheckpoint(
                 f"the checkpoint belongs to table {position.table_name!r} with ID {position.table_id}, but this is "
@@ -102,7 +106,7 @@ class Rounds:
 
     def end_of(self, until: int) -> int:
         """Return the time at which a round ends that is begun with `until`. A pinned round keeps its end."""
-        return self.position.until if self.is_pinned else max(until, self.position.timestamp)
+        return self.position.until if self.is_pinned else max(min(until, self.start or until), self.position.timestamp)
 
     def tablets_to_read(self, layout: Layout) -> list[str]:
         """Return the IDs of the tablets that the next round reads."""
@@ -113,6 +117,9 @@ class Rounds:
     def begin(self, until: int, layout: Layout, applied: Mapping[str, AppliedPoint] | None = None) -> Round:
         """Begin a round, or begin it again, and queue its DDL events. `applied` has its tablets' new points."""
         self.position = position = replace(self.position, applied=applied or {})
+        if self.start:
+            self._schema, self._table_name = layout.schema, layout.table_name
+            return Round(layout, 0, self.end_of(until), (), ())
         if not self.is_pinned:
             new = {one: bounds for one, bounds in layout.tablets.items() if one not in position.tablets}
             self.position = position = replace(position, until=self.end_of(until), new_tablets=new,
@@ -155,8 +162,8 @@ class Rounds:
         self.position = Position(self.position.table_id, layout.table_name, layout.schema, self.column_id_max,
                                  round_.until, layout.tablets, applied=self.position.applied)
         self.events.append(checkpoint_of(self.position))
-        self.has_ended = not self.follows and not self._is_resumed
-        self.is_pinned = self._is_resumed = False
+        self.has_ended = not self.follows and not self._is_resumed and not self.start
+        self.is_pinned, self._is_resumed, self.start = False, False, 0
 
     def expired(self, why: str) -> CheckpointExpired:
         """Return the error for a round whose oldest timestamp is below the ancient history mark."""

@@ -19,6 +19,7 @@ from kudu_storage.table.sql.dml.conversions import without_zone
 from kudu_storage.table.sql.dml.parser import Change, Insert, parse_dml
 from kudu_storage.table.sql.dml.placeholders import combined, values_by_name, with_zones_checked
 from kudu_storage.table.sql.exports import closed_to_others, export_path
+from kudu_storage.table.sql.field_parameters import as_stored, compared_placeholders, has_field_values
 from kudu_storage.table.sql.outside_values import places_without_zone
 from kudu_storage.table.sql.rounded_inputs import has_nanoseconds, with_exact_times
 from kudu_storage.table.sql.row_stream import add_outcome
@@ -60,8 +61,9 @@ class Dispatcher:
         script = script_of(query)
         if values is not None and not is_local_time_utc() and not self._connection._has_chosen_zone(script):
             values = with_zones_checked(values)
-        if not is_many and has_nanoseconds(values) and script.statements and script.statements[-1].kind is Kind.QUERY:
-            script = self._with_exact_times(script, values)
+        if values is not None and not is_many and script.statements and script.statements[-1].kind is Kind.QUERY:
+            script = self._with_exact_times(script, values) if has_nanoseconds(values) else script
+            values = self._as_stored(script.statements[-1], values) if has_field_values(values) else values
         if not any(self._may_be_kudus(one) or one.descriptions or may_be_refused(one) or export_path(one)
                    for one in script) and not (
                 len(script.statements) > 1 and not is_many and (
@@ -87,15 +89,23 @@ class Dispatcher:
                                    "ones are not undone")
             raise
 
-    def _with_exact_times(self, script: Script, values: object) -> Script:
-        def find_schema(path: Sequence[str]) -> Schema | None:
-            return None if (name := self._find_table(path)) is None else self._catalog.open(name).schema
+    def _find_schema(self, path: Sequence[str]) -> Schema | None:
+        return None if (name := self._find_table(path)) is None else self._catalog.open(name).schema
 
+    def _as_stored(self, query: SqlStatement, values: object) -> object:
+        compared = []
+        with suppress(RecursionError, LookupError):
+            tree = self._connection._database.definitions.tree_of(query.text) or {}
+            compared = list(compared_placeholders(tree, cache(self._find_schema)))
+        return as_stored(values_by_name(query.placeholders, values), compared)
+
+    def _with_exact_times(self, script: Script, values: object) -> Script:
         *earlier, last = script
         # DuckDB reports a wrong query. A tree may also be too deep, or lack a field.
         with suppress(KuduStorageError, RecursionError, LookupError):
             tree = self._connection._database.definitions.tree_of(last.text) or {}
-            text = with_exact_times(last.text, tree, cache(find_schema), values_by_name(last.placeholders, values))
+            text = with_exact_times(last.text, tree, cache(self._find_schema),
+                                    values_by_name(last.placeholders, values))
             if text != last.text:
                 return script_of("\n;".join([*(statement.text for statement in earlier), text]))
         return script

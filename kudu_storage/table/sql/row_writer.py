@@ -5,6 +5,7 @@
 - A statement that reads the rows that it writes is checked (checked_writes.py). It runs again only if other writers
   have changed them meanwhile.
 """
+import datetime
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, nullcontext, suppress
 from functools import cache
@@ -21,6 +22,7 @@ from kudu_storage.table.sql.dml.conversions import WITH_UUID_FLAGS, Converter, T
 from kudu_storage.table.sql.dml.parser import Change, Insert
 from kudu_storage.table.sql.dml.row_queries import RowQuery, matched_columns, row_query
 from kudu_storage.table.sql.evaluation import Evaluation
+from kudu_storage.table.sql.field_parameters import as_stored, compared_placeholders, has_field_values
 from kudu_storage.table.sql.interrupts import interruptible
 from kudu_storage.table.sql.outside_values import places_without_zone
 from kudu_storage.table.sql.rounded_inputs import may_be_rounded, with_exact_inputs
@@ -63,6 +65,8 @@ class RowWriter:
         given = ((column, values[name]) for column, name in query.placeholders)
         if (classes := unrecorded_members(given, target.source.schema)) and not self._connection._writing.dry_run:
             target.table._record_enums(classes)
+        if has_field_values(values):
+            values = self._as_stored(query, target.source.schema, values)
         if parsed.operation in ("insert", "insert_ignore"):
             evaluation = Evaluation(target.source, self._connection._as_read)
             with self._rows(parsed, target, query, values, evaluation) as rows:
@@ -133,6 +137,14 @@ class RowWriter:
             except BaseException as error:
                 add_outcome(error, f"the new table {table!r} remains")
                 raise
+
+    def _as_stored(self, query: RowQuery, schema: Schema, values: Mapping[str, object]) -> Mapping[str, object]:
+        columns = [(schema.columns[schema.names.index(column)], name) for column, name in query.placeholders
+                   if isinstance(values[name], datetime.time)]
+        with suppress(RecursionError, LookupError):
+            tree = self._connection._database.definitions.tree_of(query.text) or {}
+            columns += compared_placeholders(tree, cache(self._find_schema))
+        return as_stored(values, columns)
 
     def _schema(self, target: Target) -> Schema:
         return self._connection._as_read(target.source).schema

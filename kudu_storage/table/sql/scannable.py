@@ -36,12 +36,8 @@ class Scannable(metaclass=_WithoutDuckDbMembers):
     def _scan_source(self) -> Source:
         raise NotImplementedError
 
-    def _frame_source(self) -> Source:
-        """Return the source of lazy frames and datasets, which may promise less than that of SQL."""
-        return self._scan_source()
-
     def _source_for_engine(self, strings_as_binary: bool) -> Source:
-        return BinaryStrings(self._frame_source()) if strings_as_binary else self._frame_source()
+        return BinaryStrings(self._scan_source()) if strings_as_binary else self._scan_source()
 
     def scan_polars(self, *, strings_as_binary: bool = False) -> Any:
         """Return a polars.LazyFrame. Its projection, its limit and most filters are pushed down into the scan.

@@ -3,7 +3,7 @@
 A member without a docstring does what the member of `Tablet` with the same name documents. All are thread-safe.
 """
 import os
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import AbstractContextManager, nullcontext
 from functools import cached_property
 from typing import Any, Final, Protocol
@@ -14,31 +14,19 @@ from kudu_storage.fs.roots import ServerRoots
 from kudu_storage.schema.alterer import SchemaAlterer
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.schema import Schema
-from kudu_storage.table.conditions import Condition
 from kudu_storage.table.methods import At
 from kudu_storage.table.operations import Record, WriteOperation
 from kudu_storage.table.outcomes import WriteReport
-from kudu_storage.table.result import Row, ScanResult
+from kudu_storage.table.result import Row
+from kudu_storage.table.transaction import Staging
 from kudu_storage.tablet.maintenance.operations import Done
 from kudu_storage.tablet.writes.leader import AnyLeader
 from kudu_storage.wal.log import BaseLog
 lazy from kudu_storage.table.changes.iterator import ChangeStream
 lazy from kudu_storage.table.key_ranges import KeyRanges, RangeArguments
-lazy from kudu_storage.tablet.scans.open_scan import Wanted
 lazy from kudu_storage.tablet.scans.scanner import Scanner, ScanOpener
 
 _NO_LIMIT: Final = nullcontext()
-
-
-class Staging(Protocol):
-    """The methods of StagedWrite that a transaction uses."""
-
-    def begin(self, timeout: float | None) -> Schema: ...
-    def stage(self, kind: int, values: Sequence[Any], condition: Condition | None) -> dict[str, Any] | None: ...
-    def get(self, key: Any) -> Row | None: ...
-    def scan(self, wanted: Wanted) -> ScanResult: ...
-    def commit(self) -> None: ...
-    def close(self) -> None: ...
 
 
 class TabletBackend(Protocol):

@@ -32,7 +32,7 @@ class TabletChangeStream(ChangeStream):
 
     def __init__(self, source: Callable[[], tuple[TabletRows, ReadClock]], has_lost: Callable[[AppliedPoint], bool],
                  table_name: str, since: str | None, follow: bool, timeout: Duration) -> None:
-        super().__init__(Rounds(source()[0].tablet_id, table_name, since, follow=follow))
+        super().__init__(Rounds(source()[0].tablet_id, table_name, since, follow=follow, now=source()[1].now))
         self._source, self._table_name, self._timeout_s = source, table_name, positive_seconds(timeout, "timeout")
         self._has_lost = has_lost
         self._checked: weakref.ref[TabletRows] | None = None    # open rows lose nothing, so one check is enough
@@ -81,7 +81,7 @@ class TabletChangeStream(ChangeStream):
             if seen.op_index and self._has_lost(seen):
                 raise rounds.diverged(rows.tablet_id)
             self._checked = weakref.ref(rows)
-        until = position.until if rounds.is_pinned else max(clock.now(), position.timestamp)
+        until = rounds.end_of(0 if rounds.is_pinned else clock.now())
         # No operation is below a checkpoint but missing here, unless these files are older than the checkpoint.
         snapshot = Snapshot(until) if until == position.timestamp else clock.snapshot_at(until, self._timeout_s)
         since = None if position.schema is None else Snapshot(position.timestamp)
@@ -92,7 +92,8 @@ class TabletChangeStream(ChangeStream):
         layout = Layout(self._table_name, PartitionSchema(view.schema, (), ()), {rows.tablet_id: (b"", b"")})
         with uninterrupted:
             round_ = rounds.begin(until, layout, {rows.tablet_id: max(seen, rows.applied_point)})
-        is_diff = bool(round_.by_diff)
+        if not (is_diff := bool(round_.by_diff)) and not round_.in_full:
+            return rows, round_, iter(())
         return rows, round_, iter(TabletScan(
             view.rowsets, view.memrowsets, view.schema, snapshot, ordered=is_diff, since=since if is_diff else None,
             deleted_column=diff_schema(view.schema).names[-1] if is_diff else None))

@@ -25,8 +25,9 @@ from kudu_storage.fs.tenancy import open_tenant
 from kudu_storage.schema.builder import with_column_ids
 from kudu_storage.schema.rules import check_new_table
 from kudu_storage.schema.schema import Schema
-from kudu_storage.table.conditions import store_version_column_id, version_column_in
-from kudu_storage.tablet.stores.history import HISTORY_SECONDS_DEFAULT, checked_history_seconds
+from kudu_storage.table.column_settings import store_version_column_id, version_column_in
+from kudu_storage.table.history import checked_history_seconds
+from kudu_storage.tablet.stores.history import HISTORY_SECONDS_DEFAULT
 from kudu_storage.tablet.writes.log_messages import no_op, no_op_commit
 from kudu_storage.wal.log.opening import open_log
 

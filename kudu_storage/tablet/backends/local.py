@@ -2,19 +2,20 @@
 from collections.abc import Callable
 from typing import Any
 
-from kudu_storage._native.base import finalizer, interruptible, uninterrupted
+from kudu_storage._native.base import StepLock, finalizer, interruptible, uninterrupted
 from kudu_storage.errors import InvalidArgument
 from kudu_storage.fs.roots import ServerRoots
 from kudu_storage.schema.alterer import SchemaAlterer
 from kudu_storage.schema.schema import Schema
-from kudu_storage.table.conditions import version_column_name
+from kudu_storage.table.column_settings import Ttl, column_name, ttl_of
+from kudu_storage.table.open_transactions import abort_transactions, require_no_transaction
 from kudu_storage.table.outcomes import WriteReport
-from kudu_storage.tablet.backends.base import Staging, WritableTabletBackend
+from kudu_storage.table.transaction import Staging
+from kudu_storage.tablet.backends.base import WritableTabletBackend
 from kudu_storage.tablet.backends.log_sink import WalSink
 from kudu_storage.tablet.backends.options import Options, scrub_options
 from kudu_storage.tablet.backends.reading import InProcessBackend
 from kudu_storage.tablet.expiry.thread import ExpiryThread
-from kudu_storage.tablet.expiry.ttl import Ttl
 from kudu_storage.tablet.maintenance.compaction_policy import CompactionPolicy
 from kudu_storage.tablet.maintenance.operations import Done, Maintenance
 from kudu_storage.tablet.replica.copy.held_files import FileHolder
@@ -22,11 +23,10 @@ from kudu_storage.tablet.replica.lifecycle.maintained import MaintainedTablet, S
 from kudu_storage.tablet.scheduler import Scheduler
 from kudu_storage.tablet.writes.leader import AnyLeader
 from kudu_storage.tablet.writes.open_sessions import ClosingSessions
-from kudu_storage.tablet.writes.open_transactions import abort_transactions, require_no_transaction
 from kudu_storage.tablet.writes.sole_leader import SoleLeader
 from kudu_storage.tablet.writes.staged_write import StagedWrite
 from kudu_storage.wal.log import BaseLog
-lazy from kudu_storage.tablet.expiry.passes import Expiry
+lazy from kudu_storage.tablet.expiry.passes import Expiry, no_ttl, run_pass
 lazy from kudu_storage.tablet.scrub.tablets import tablet_listing
 lazy from kudu_storage.tablet.writes.arrow_writes import write_arrow
 lazy from kudu_storage.wal.scrub.store_scrub import start_scrub
@@ -44,6 +44,7 @@ class LocalTabletBackend(InProcessBackend, WritableTabletBackend):
         self._scheduler: Scheduler | None = None
         self._expiry: Expiry | None = None
         self._expiry_thread: ExpiryThread | None = None
+        self._following = StepLock("a change of the ttl", held_long=True)
         self._last_store_stats: dict[str, Any] | None = None        # taken before close() releases the stores
 
     @property
@@ -56,7 +57,7 @@ class LocalTabletBackend(InProcessBackend, WritableTabletBackend):
 
     @property
     def version_column(self) -> str | None:
-        return version_column_name(self.schema, self.leader.version_column_id)
+        return column_name(self.schema, self.leader.version_column_id)
 
     def refresh(self) -> None:
         self.rows.require_usable()
@@ -115,36 +116,36 @@ class LocalTabletBackend(InProcessBackend, WritableTabletBackend):
         return StagedWrite(self.leader, self.reader_of)
 
     def alter(self, alterer: SchemaAlterer, timeout: float | None) -> Schema:
-        return self.maintenance.alter(alterer, timeout=timeout)
+        schema = self.maintenance.alter(alterer, timeout=timeout)
+        self.follow_ttl()
+        return schema
 
     def set_history_seconds(self, history_seconds: int, timeout: float | None) -> None:
         self.maintenance.set_history_seconds(history_seconds, timeout=timeout)
 
     # -- expiry and scrub ----------------------------------------------------------------------------------------------
+    @property
+    def ttl(self) -> Ttl | None:
+        return ttl_of(self.maintenance.extra_config, self.schema)
+
     def expire_rows(self, timeout: float | None) -> int:
         self.rows.require_usable()
-        if self._expiry is None:
-            raise InvalidArgument("the tablet was opened without ttl", advice='Tablet.open(..., ttl=("seen", "30d"))')
-        require_no_transaction(self.tablet_id)
-        return sum(self._expiry.run_pass(timeout))
-
-    def expire_by(self, ttl: Ttl, column_id: int | None = None) -> int:
-        """Begin to expire rows, unless that has begun. Returns the column's id, which overrides its name if given."""
-        self.leader.require_writable()
-        if column_id is None:
-            column_id = ttl.column_in(self.schema).id
-            assert column_id is not None
         if (expiry := self._expiry) is None:
-            expiry = Expiry(self.leader, self.maintenance, column_id, ttl.seconds)
-            if self._scheduler is not None:
-                self._expiry_thread = ExpiryThread(expiry, self.tablet_id)
+            raise no_ttl()
+        require_no_transaction(self.tablet_id)
+        return sum(run_pass(expiry, self.leader, timeout))
+
+    def follow_ttl(self) -> None:
+        """Expire rows by the table's present ttl."""
+        with self._following:
+            ttl, expiry = None if self.leader.is_read_only else self.ttl, self._expiry
+            if (ttl and ttl.seconds) == (expiry and expiry.seconds):
+                return
+            self._end_expiry()
+            self._expiry = ttl and Expiry(self.rows, self.maintenance, ttl.seconds, self.leader.new_batch)
+            if self._expiry is not None and self._scheduler is not None:
+                self._expiry_thread = ExpiryThread(self._expiry, self.leader)
                 self._expiry_thread.start()
-            self._expiry = expiry
-        elif (expiry.column_id, expiry.seconds) != (column_id, ttl.seconds):
-            raise InvalidArgument(f"the tablet is shared with ttl={(expiry.stats()['column'], expiry.seconds)}, not "
-                                  f"{tuple(ttl)}", path=self.path,
-                                  advice="the same ttl, or close the tablet in all processes first")
-        return column_id
 
     def _end_expiry(self) -> None:
         if (thread := getattr(self, "_expiry_thread", None)) is not None:

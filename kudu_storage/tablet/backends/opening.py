@@ -28,7 +28,8 @@ from kudu_storage.fs.superblock import Superblock, read_superblock
 from kudu_storage.fs.tenancy import open_tenant
 from kudu_storage.schema.comparison import check_same, check_version_column
 from kudu_storage.schema.schema import Schema
-from kudu_storage.table.conditions import version_column_id, version_column_name
+from kudu_storage.table.column_settings import Ttl, column_name, setting_ttl, version_column_id
+from kudu_storage.table.history import checked_history_seconds
 from kudu_storage.tablet.backends.layout import new_tablet
 from kudu_storage.tablet.backends.local import LocalTabletBackend
 from kudu_storage.tablet.backends.log_sink import Closable, WalSink
@@ -40,13 +41,12 @@ from kudu_storage.tablet.backends.which_tablet import choose
 from kudu_storage.tablet.bootstrap.recovered_rows import recover_rows
 from kudu_storage.tablet.bootstrap.rowsets_on_disk import age_of_history
 from kudu_storage.tablet.expiry.thread import wait_for_ending
-from kudu_storage.tablet.expiry.ttl import Ttl
 from kudu_storage.tablet.maintenance.operations import Maintenance
 from kudu_storage.tablet.replica.copy.held_files import FileHolder
 from kudu_storage.tablet.replica.lifecycle.open_checks import check_group
 from kudu_storage.tablet.replica.lifecycle.recovery import lacks_alteration, log_lost_alteration
 from kudu_storage.tablet.scheduler import process_scheduler, wait_for_dropped
-from kudu_storage.tablet.stores.history import HISTORY_SECONDS_DEFAULT, checked_history_seconds
+from kudu_storage.tablet.stores.history import HISTORY_SECONDS_DEFAULT
 from kudu_storage.tablet.stores.metadata import TabletMetadata
 from kudu_storage.wal.log import BaseLog
 from kudu_storage.wal.log.opening import open_log
@@ -83,7 +83,7 @@ def check_before_opening(roots: ServerRoots, tablet_id: str | None, table_name: 
     if stored is None or not stored.is_ready:
         return
     try:
-        check(stored.schema, version_column_name(stored.schema, version_column_id(stored.message.extra_config)))
+        check(stored.schema, column_name(stored.schema, version_column_id(stored.message.extra_config)))
     except InvalidArgument as refusal:
         settings = TabletSettings.of(options)
         try:        # After a crash, the log may have an alteration that the superblock lacks.
@@ -146,9 +146,11 @@ def open_local[User: Closable](user_of: Callable[[LocalTabletBackend], User], ro
             if wanted is not None:
                 check_same(backend.schema, wanted, backend.path)
             backend.require_version_column(options.get("version_column"))
-            if (ttl := Ttl.of(options.get("ttl"))) is not None:
-                backend.expire_by(ttl)
             backend.scrub_by(options)
+            # It comes last, so that a refusal deletes no rows.
+            if "ttl" in options and backend.ttl != (ttl := Ttl.of(options["ttl"])):
+                backend.alter(setting_ttl(ttl), None)
+            backend.follow_ttl()
         except BaseException:
             user.close()
             raise

@@ -10,10 +10,9 @@ from kudu_storage.errors import (
 )
 from kudu_storage.fs.files.key_providers import provider_of
 from kudu_storage.schema.schema import Schema
-from kudu_storage.table.conditions import version_column_in
-from kudu_storage.tablet.expiry.ttl import Ttl
+from kudu_storage.table.column_settings import Ttl, version_column_in
+from kudu_storage.table.history import checked_history_seconds
 from kudu_storage.tablet.maintenance.rowset_writer import TARGET_ROWSET_BYTES
-from kudu_storage.tablet.stores.history import checked_history_seconds
 from kudu_storage.tablet.stores.limits import RowLimits
 from kudu_storage.wal.options import (
     check_log_options,

@@ -40,7 +40,7 @@ from kudu_storage.fs.blocks.log_manager import LogBlockManager
 from kudu_storage.fs.files.layout import TabletFiles, superblocks_in
 from kudu_storage.fs.roots import ServerRoots
 from kudu_storage.fs.superblock import Superblock
-from kudu_storage.table.conditions import version_column_id, version_column_name
+from kudu_storage.table.column_settings import column_name, version_column_id
 from kudu_storage.tablet.backends.reading import InProcessBackend
 from kudu_storage.tablet.bootstrap.files_version import Attempts, FileIdentity, FilesVersion, file_identity
 from kudu_storage.tablet.bootstrap.metadata import load_metadata
@@ -289,7 +289,7 @@ class ReadOnlyTabletBackend(InProcessBackend):
 
     @property
     def version_column(self) -> str | None:
-        return version_column_name(self.schema, self._now.version_column_id)
+        return column_name(self.schema, self._now.version_column_id)
 
     def writer(self) -> NoReturn:
         raise self.refusal("a write")

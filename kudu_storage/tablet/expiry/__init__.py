@@ -1,1 +1,1 @@
-"""Expiry of rows by a time column: the `ttl` option, the passes that delete rows, and their thread."""
+"""Expiry of rows by a time column: its clock, the passes that delete rows, and an embedded tablet's thread."""

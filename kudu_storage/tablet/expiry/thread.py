@@ -10,24 +10,21 @@ from kudu_storage.common.background.deferred_logging import get_logger
 from kudu_storage.common.background.threads import Thread, current_thread
 from kudu_storage.common.process.weak_members import WeakMembers
 from kudu_storage.errors import KuduStorageError, LogClosed, TabletClosed
-lazy from kudu_storage.tablet.expiry.passes import Expiry
+lazy from kudu_storage.tablet.expiry.passes import Expiry, run_pass
+lazy from kudu_storage.tablet.writes.sole_leader import SoleLeader
 
 _log = get_logger(__name__)
-INTERVAL_MIN_S: Final = 1.0
-INTERVAL_MAX_S: Final = 600.0
-_RETRY_S: Final = 10.0
 _TIMEOUT_S: Final = 10.0        # for memory and for the log, so that a stopped thread ends
 
 
 class ExpiryThread(Thread):
-    """Runs a pass at once, and then at intervals of a tenth of the age, within the limits above."""
+    """Runs a pass at once, and then at the intervals of its Expiry."""
 
-    def __init__(self, expiry: Expiry, tablet_id: str) -> None:
+    def __init__(self, expiry: Expiry, leader: SoleLeader) -> None:
         super().__init__(self._run, "kudu-storage row expiry")
-        self.tablet_id = tablet_id
+        self.tablet_id = leader.rows.tablet_id
         self.is_ending = False
-        self._expiry = weakref.ref(expiry)
-        self._interval_s = min(max(expiry.seconds / 10, INTERVAL_MIN_S), INTERVAL_MAX_S)
+        self._expiry, self._leader = weakref.ref(expiry), weakref.proxy(leader)
         self._is_failing = False
         self._pause = Gate()
 
@@ -43,12 +40,13 @@ class ExpiryThread(Thread):
     def _run(self) -> None:
         while not self.is_ending and (expiry := self._expiry()) is not None:
             self._run_pass(expiry)
+            interval_s = expiry.interval_s
             del expiry
-            self._pause.wait(min(self._interval_s, _RETRY_S) if self._is_failing else self._interval_s)
+            self._pause.wait(interval_s)
 
     def _run_pass(self, expiry: Expiry) -> None:
         try:
-            for _ in expiry.run_pass(_TIMEOUT_S):
+            for _ in run_pass(expiry, self._leader, _TIMEOUT_S):
                 if self.is_ending:
                     return
             self._is_failing = False

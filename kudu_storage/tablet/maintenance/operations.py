@@ -49,7 +49,7 @@ from kudu_storage.errors import (
 from kudu_storage.fs.blocks import BlockManager, BlockTransaction
 from kudu_storage.schema.alterer import SchemaAlterer
 from kudu_storage.schema.schema import Schema
-from kudu_storage.table.conditions import altered_config
+from kudu_storage.table.column_settings import altered_config
 from kudu_storage.tablet.maintenance import cancellation, delta_policy
 from kudu_storage.tablet.maintenance.compaction import (
     MergeInput,
@@ -320,7 +320,7 @@ class Maintenance:
             raise InvalidArgument(f"the schema would have {size_bytes} bytes, but the limit is {_SCHEMA_BYTES_MAX}",
                                   advice="smaller defaults")
         name = alterer.table_name if alterer.table_name != self._metadata.table_name else None
-        config = altered_config(self.extra_config, schema, alterer._version_columns)
+        config = altered_config(self.extra_config, schema, alterer._settings)
         if schema == view.schema and name is None and config is None:
             return None
         return SchemaChange(schema, view.schema_version + 1, name, config)
@@ -330,7 +330,7 @@ class Maintenance:
 
     @property
     def expiry_clock(self) -> pb.ExpiryClockPB:
-        """The stored reading, which is empty unless the tablet was opened with a ttl."""
+        """The stored reading, which is empty unless the table has had a ttl."""
         return extras_of(self._metadata.message).expiry_clock
 
     def store_expiry_clock(self, reading: pb.ExpiryClockPB) -> None:

@@ -46,7 +46,7 @@ class Wanted:
     def of_range(cls, keys: WantedRange) -> Wanted:
         """Return the scan that gives the rows of get_range()."""
         return cls(names=None if keys.names is None else list(keys.names), limit=keys.limit, ordered=True,
-                   lower=keys.lower, upper=keys.upper)
+                   lower=keys.lower, upper=keys.upper, is_descending=keys.is_descending)
 
     def copy(self) -> Wanted:
         """Return a copy that a scanner's later settings leave alone. replace() takes several times as long."""

@@ -8,15 +8,16 @@ Does blocking I/O, unless told not to wait.
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
-from kudu_storage._native.rows import BlockFilter, BlockMerge, ColumnBlock, RowLayout, Snapshot
+from kudu_storage._native.rows import BlockFilter, ColumnBlock, RowLayout, Snapshot
 from kudu_storage._native.tablet import BlockReader
 from kudu_storage.errors import KuduStorageError
-from kudu_storage.schema.schema import Schema
 from kudu_storage.table.key_ranges import WantedRange
 from kudu_storage.table.keyed_columns import with_key
+from kudu_storage.table.predicates import Predicate
+from kudu_storage.tablet.scans.descending_scan import DescendingScan
+from kudu_storage.tablet.scans.scan_plan import ScanPlan
 from kudu_storage.tablet.scans.short_range import ShortRange, short_range
-from kudu_storage.tablet.scans.tablet_scan import TabletScan, limited
-from kudu_storage.tablet.stores.disk_rowset import BATCH_ROWS
+from kudu_storage.tablet.scans.tablet_scan import TabletScan
 from kudu_storage.tablet.stores.schema_caches import schema_cache
 from kudu_storage.tablet.stores.view import View
 
@@ -73,21 +74,18 @@ def read_short_range(view: View, snapshot: Snapshot, keys: WantedRange, *, waits
 
     Without `waits`, it opens no file and unpacks no block.
     """
-    short = short_range(keys.lower or None, keys.upper, keys.limit)
+    short = None if keys.is_descending else short_range(keys.lower or None, keys.upper, keys.limit)
     return None if short is None else _reader(view.layout, keys.names, True, waits).read(view, snapshot, short)
 
 
-def read_range(view: View, snapshot: Snapshot, keys: WantedRange) -> Iterable[ColumnBlock]:
+def read_range(view: View, snapshot: Snapshot, keys: WantedRange,
+               predicates: Sequence[Predicate] = ()) -> Iterable[ColumnBlock]:
     """Return the rows of get_range(). Iterating may raise the errors of reading."""
-    blocks = read_short_range(view, snapshot, keys)
+    if keys.is_descending:
+        return () if keys.is_empty else DescendingScan(ScanPlan(
+            view.rowsets, view.memrowsets, view.schema, snapshot, columns=keys.names, predicates=predicates,
+            lower=keys.lower or None, upper=keys.upper), limit=keys.limit)
+    blocks = None if predicates else read_short_range(view, snapshot, keys)
     return blocks if blocks is not None else TabletScan(
         view.rowsets, view.memrowsets, view.schema, snapshot, columns=keys.names, ordered=True, limit=keys.limit,
-        lower=keys.lower or None, upper=keys.upper)
-
-
-def merge_ranges(tablets: Sequence[Blocks], schema: Schema, keys: WantedRange) -> Blocks:
-    """Merge the rows that several tablets have in a range. Their blocks have the columns that with_key() names."""
-    names = with_key(schema, shown := keys.names_in(schema))
-    merged = BlockMerge(tablets, schema.project(names), [names.index(name) for name in schema.primary_keys()],
-                        min(keys.limit or BATCH_ROWS, BATCH_ROWS), columns=len(shown))
-    return list(merged if keys.limit is None else limited(merged, keys.limit))
+        predicates=predicates, lower=keys.lower or None, upper=keys.upper)

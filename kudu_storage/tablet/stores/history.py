@@ -15,18 +15,14 @@ table has a setting of its own.
   superblock, and no later age or clock leads to a lower one. Kudu records nothing, and serves wrong snapshots once the
   age is raised.
 """
-import math
 from collections.abc import Iterable
 from typing import Final, Literal, NamedTuple, Protocol
 
 from kudu_storage.common.hybrid_time import from_micros, to_datetime
-from kudu_storage.common.sizes import whole_number
-from kudu_storage.common.times import duration_seconds
-from kudu_storage.errors import InvalidArgument
+from kudu_storage.table.history import FOR_EVER
 
 # How long new tablets keep history by default, as in current Kudu.
 HISTORY_SECONDS_DEFAULT: Final = 7 * 24 * 3600
-FOR_EVER: Final = -1
 
 KnownBy = Literal["table", "given", "files"]
 
@@ -110,17 +106,6 @@ def moment_text(timestamp: int) -> str:
         return f" ({to_datetime(timestamp):%Y-%m-%dT%H:%M:%SZ})"
     except OverflowError:
         return ""
-
-
-def checked_history_seconds(seconds: int | str) -> int:
-    """Validate a history age for a superblock. Raises InvalidArgument, WrongType."""
-    if not isinstance(seconds, int | float) and (spelled := duration_seconds(seconds)) is not None:
-        seconds = math.ceil(spelled)
-    number = whole_number(seconds, "the history retention in seconds")
-    if isinstance(seconds, bool) or not FOR_EVER <= number < 1 << 31:
-        raise InvalidArgument(f"{seconds!r} seconds is not a valid history retention",
-                              advice="0 or more, or -1 to keep history forever")
-    return number
 
 
 def mark_by_age(seconds: int, until_micros: int) -> int:

@@ -55,13 +55,14 @@ from kudu_storage.errors import (
 )
 from kudu_storage.schema.builder import without_column_ids
 from kudu_storage.schema.schema import Schema
-from kudu_storage.table.conditions import Cells, expected_rows_in, version_column_id
+from kudu_storage.table.column_settings import version_column_id
+from kudu_storage.table.conditions import Cells, expected_rows_in
+from kudu_storage.table.open_transactions import require_no_transaction
 from kudu_storage.table.outcomes import with_verdicts
 from kudu_storage.tablet.stores.metadata import SchemaChange
 from kudu_storage.tablet.stores.ports import LogSink, LogToken, WriteBudget
 from kudu_storage.tablet.stores.rows import Columns, TabletRows
 from kudu_storage.tablet.writes.log_messages import alter_commit, alter_schema, no_op, no_op_commit
-from kudu_storage.tablet.writes.open_transactions import require_no_transaction
 from kudu_storage.tablet.writes.pauses import Pause
 from kudu_storage.tablet.writes.resolver import Resolver
 

@@ -12,12 +12,12 @@ from kudu_servers.master.rules.tables import _CONFIGS
 from kudu_storage.client.admin.ranges.policy import CONFIRMED_TIME, STORED
 from kudu_storage.rpc.connection import Call, ClientConnection
 from kudu_storage.rpc.services import Service, ServiceRegistry
-from kudu_storage.table.wire_conditions import VERSION_COLUMN
+from kudu_storage.table.column_settings import TTL, VERSION_COLUMN
 from sim.cluster import journal
 from sim.cluster.invariants import after
 
 USED = "seeds that use "
-_PROPERTIES = (*_CONFIGS, *STORED, CONFIRMED_TIME, VERSION_COLUMN)
+_PROPERTIES = (*_CONFIGS, *STORED, CONFIRMED_TIME, TTL, VERSION_COLUMN)
 
 
 def install() -> None:

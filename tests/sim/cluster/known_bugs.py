@@ -22,6 +22,8 @@ _bug("bootstrap_by_timestamps", "Bootstrap decides by timestamps which writes ar
       "if newest_flushed(recovered.rowsets) > recovered.applied_timestamp else 0"),
      ("kudu_storage/tablet/stores/disk_rowset.py",
       "return any(finder.has_change_since(row, timestamp) for finder in self._delta_finders())", "return True"))
+_bug("commit_without_condition", "A transaction commits although another write has overtaken it.",
+     ("kudu_servers/tablet_replica/decider.py", "if since and (decided or has_changed(rows, since)):", "if False:"))
 _bug("early_read_latest", "A restarted replica serves READ_LATEST before its pending operations are decided.",
      ("kudu_servers/tserver/scans/new_scan.py", "in (READ_LATEST, READ_YOUR_WRITES) and not",
       "== READ_YOUR_WRITES and not"))

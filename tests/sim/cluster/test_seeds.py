@@ -9,7 +9,7 @@ from dataclasses import replace
 import pytest
 from support.effort import tries
 
-from sim.cluster import features, line_coverage, registry
+from sim.cluster import bug_hunt, features, line_coverage, registry
 from sim.cluster.generator import draw_plan
 from sim.cluster.groups import actions
 from sim.cluster.groups.plans import draw_group_plan
@@ -123,3 +123,13 @@ def test_the_timeline_names_servers_by_their_hosts_and_keeps_long_messages_toget
         "       5.0000 sim       * empty tserver1",
         "       7.5000 master1   E tablet cccccc: tserver1 is now tserver1'",
         "                          second line"]
+
+
+@pytest.mark.slow
+def test_a_commit_without_its_condition_is_found(runner: Runner) -> None:
+    plan = Plan(0, 5, Settings(master_count=1, tserver_count=3, flags=FIXED_FLAGS),
+                tuple(Step(0, "transfer_in_transactions", seed) for seed in range(2)))
+    result = runner.run(plan)
+    assert result.violation is None and result.counts["aborted transactions"] and result.late_imports == []
+    with bug_hunt.runner_with(["commit_without_condition"]) as faulty:
+        assert "transaction" in faulty.run(plan).violation

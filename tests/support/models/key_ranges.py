@@ -25,6 +25,8 @@ KEYS = {
 class RangeModel:
     """`rows` maps each key to its row, as a dict in column order."""
 
+    may_descend = True      # Apache Kudu cannot.
+
     def __init__(self, kind: str, seed: int = 0) -> None:
         self.luck = random.Random(seed)
         key_columns = {f"k{place}": f"{type_name} key" for place, type_name in enumerate(KEYS[kind])}
@@ -59,7 +61,7 @@ class RangeModel:
         self.names = names
         self.rows = {key: {name: row.get(name) for name in names} for key, row in self.rows.items()}
 
-    def draw_read(self, rows: dict[tuple, dict] | None = None) -> tuple[dict, list[tuple]]:
+    def draw_read(self, rows: dict[tuple, dict] | None = None, may_descend: bool = False) -> tuple[dict, list[tuple]]:
         """Return arguments of get_range(), and the result that they must have."""
         luck, rows = self.luck, self.rows if rows is None else rows
         place, bounds = luck.randrange(len(self.keys)), {}
@@ -71,8 +73,13 @@ class RangeModel:
         limit = luck.choice([None, None, 0, 1, 3, 20, 256, 257, 2**40])
         columns = None if luck.random() < 0.6 else luck.sample(self.names, luck.randrange(len(self.names) + 1))
         names = self.names if columns is None else columns
-        expected = [tuple(rows[key].get(name) for name in names) for key in sorted(rows) if is_within(key, **bounds)]
         arguments = {name: self._spelled(values) for name, values in bounds.items()}
+        if isinstance(last := bounds.get("prefix", [0])[-1], str | bytes) and luck.random() < 0.5:
+            bounds["prefix"] = arguments["prefix"] = *bounds["prefix"][:-1], last[:luck.randint(0, len(last))], ...
+        if may_descend and luck.random() < 0.3:
+            bounds["descending"] = arguments["descending"] = True
+        expected = [tuple(rows[key].get(name) for name in names)
+                    for key in sorted(rows, reverse="descending" in bounds) if is_within(key, **bounds)]
         return {**arguments, "limit": limit, "columns": columns}, expected[:limit]
 
     def _spelled(self, values: tuple) -> object:
@@ -81,13 +88,21 @@ class RangeModel:
 
     def check(self, get_range, count: int, rows: dict[tuple, dict] | None = None, **options) -> None:
         for _ in range(count):
-            arguments, expected = self.draw_read(rows)
+            arguments, expected = self.draw_read(rows, may_descend=self.may_descend)
             found = get_range(**arguments, **options)
             assert found == expected, arguments
             names = self.names if arguments["columns"] is None else arguments["columns"]
             assert all(list(row.keys()) == names for row in found[:1])
 
 
-def is_within(key: tuple, lower=None, upper=None, after=None, prefix=None) -> bool:
+def is_within(key: tuple, lower=None, upper=None, after=None, prefix=None, descending=False) -> bool:
     return ((lower is None or key[:len(lower)] >= lower) and (upper is None or key[:len(upper)] < upper)
-            and (after is None or key[:len(after)] > after) and (prefix is None or key[:len(prefix)] == prefix))
+            and (after is None or (key[:len(after)] < after if descending else key[:len(after)] > after))
+            and (prefix is None or has_prefix(key, prefix)))
+
+
+def has_prefix(key: tuple, prefix: tuple) -> bool:
+    *whole, last = values = prefix[:-1] if prefix[-1] is ... else prefix
+    is_partial = isinstance(last, str | bytes) and len(prefix) in (len(values) + 1, len(key))
+    return key[:len(whole)] == tuple(whole) and (key[len(whole)].startswith(last) if is_partial
+                                                 else key[len(whole)] == last)

@@ -40,7 +40,7 @@ class EmbeddedReadable:
     def __init__(self, tablet: Tablet) -> None:
         self.tablet_id, self.rows = tablet.tablet_id, tablet._backend.rows
         self.clean_time = self.rows.applied_timestamp + 1
-        self.scan_counts = ScanCounts()
+        self.scan_counts, self.marks = ScanCounts(), (b"",)
         self.failures: list[BaseException] = []
         self.fail = self.failures.append
         self.in_step, self.waited_for = asyncio.Event(), asyncio.Event()

@@ -19,10 +19,10 @@ from kudu_storage import Tablet
 from kudu_storage._native.testing import RecordingDisk
 from kudu_storage.changes import Checkpoint, Deleted
 from kudu_storage.common import retention_clock
-from kudu_storage.errors import InvalidArgument, NoSpace, ReadOnly, SchemaMismatch, TabletClosed, WrongType
+from kudu_storage.errors import InvalidArgument, NoSpace, ReadOnly, TabletClosed, WrongType
 from kudu_storage.table import row_changes
+from kudu_storage.table.column_settings import Ttl
 from kudu_storage.tablet.expiry import clock, passes, thread
-from kudu_storage.tablet.expiry.ttl import Ttl
 from kudu_storage.tablet.scheduler import process_scheduler
 
 TTL = "seen", "30d"
@@ -53,7 +53,7 @@ def replace_column(tablet):
 @pytest.fixture(autouse=True)
 def small_steps(monkeypatch):
     monkeypatch.setattr(row_changes, "BATCH_BYTES", 16 * 19)      # a key, a time, a type and two bitmaps
-    monkeypatch.setattr(thread, "INTERVAL_MAX_S", 0.02)
+    monkeypatch.setattr(passes, "INTERVAL_MAX_S", 0.02)
 
 
 @pytest.fixture
@@ -109,7 +109,9 @@ def test_a_refused_ttl_leaves_the_tablet_unlocked(tablet):
     for options in ({"ttl": TTL, "read_only": True}, {"ttl": ("id", 1)}, {"ttl": ("id", 1), "shared": True}):
         with pytest.raises(InvalidArgument, match="ttl"):
             Tablet.open(tablet.path, **options)
-    with Tablet.open(tablet.path) as plain, pytest.raises(InvalidArgument, match="without ttl"):
+    with Tablet.open(tablet.path) as plain:
+        assert plain.stats()["ttl"]["column"] == "seen"
+    with Tablet.open(tablet.path, ttl=None) as plain, pytest.raises(InvalidArgument, match="no ttl"):
         plain.expire_rows()
 
 
@@ -153,9 +155,9 @@ def test_expiry_follows_a_renamed_column_and_ends_with_a_dropped_one(tablet):
     alterer = tablet.new_table_alterer()
     alterer.drop_column("last")
     alterer.alter()
-    with pytest.raises(SchemaMismatch):
+    with pytest.raises(InvalidArgument, match="no ttl"):
         tablet.expire_rows()
-    assert ids(tablet) == [2] and "dropped" in tablet.stats()["ttl"]["error"]
+    assert ids(tablet) == [2] and "ttl" not in tablet.stats()
 
 
 def test_a_row_that_an_open_transaction_refreshes_stays(tablet):
@@ -262,15 +264,18 @@ def test_the_retention_clock_catches_up_with_an_outage(machine, tablet):
             assert reopened.stats()["ttl"]["clock_ahead_seconds"] == pytest.approx(ahead_days * 86_400, abs=60)
 
 
-def test_a_pass_is_retried_after_a_full_disk(tablet):
+def test_a_pass_is_retried_after_a_full_disk(tablet, monkeypatch):
     tablet.insert_arrow(rows([1], days_ago(31)))
     tablet.close()
     disk = RecordingDisk()
-    with Tablet.open(tablet.path, disk=disk) as full:
+    with monkeypatch.context() as patch:
+        patch.setattr(thread.ExpiryThread, "start", lambda _: None)
+        full = Tablet.open(tablet.path, disk=disk)
+    with full:
         full.insert_arrow(rows([2], days_ago(0)))
         full.log.flush()
         disk.fail("write", 1, errno.ENOSPC, onwards=True)
-        full._backend.expire_by(Ttl.of(TTL))
+        full._backend._expiry_thread.start()
         wait_until(lambda: full.stats()["ttl"]["error"])
         with pytest.raises(NoSpace):
             full.expire_rows()
@@ -296,7 +301,7 @@ def test_a_tablet_that_ends_during_a_pass_can_be_reopened(tablet, monkeypatch, c
         expiring.close()
     del expiring
     released.set()
-    with Tablet.open(tablet.path) as reopened:
+    with Tablet.open(tablet.path, maintenance="manual") as reopened:
         assert reopened.count() == (50 if closes else 34)
 
 
@@ -318,8 +323,8 @@ def test_only_the_parent_expires_rows_after_a_fork(tmp_path):
 
 def test_a_guests_ttl_outlasts_the_owner_and_a_rename(tmp_path):
     with Tablet.create(tmp_path, SCHEMA, shared=True) as owner, Tablet.open(tmp_path, shared=True, ttl=TTL) as guest:
-        with pytest.raises(InvalidArgument, match="shared with ttl"):
-            Tablet.open(tmp_path, shared=True, ttl=("seen", "1d"))
+        with Tablet.open(tmp_path, shared=True, ttl=("seen", "1d")):
+            assert owner.stats()["ttl"]["seconds"] == 86_400
         owner.insert_arrow(pa.concat_tables([rows([1], days_ago(31)), rows([2], days_ago(0))]))
         guest.expire_rows()
         assert ids(guest) == [2]

@@ -14,7 +14,7 @@ from support.waiting import WAIT_S, wait_until
 from support.web_servers import WebServer
 
 from kudu_servers import Node
-from kudu_storage.errors import RowInvalid
+from kudu_storage.errors import InvalidArgument
 
 pytestmark = pytest.mark.real_time
 PROLOGUE = """
@@ -47,7 +47,7 @@ def serves(node):
 
 
 def takes_large_cell(table):
-    with contextlib.suppress(RowInvalid):
+    with contextlib.suppress(InvalidArgument):
         return table.upsert((0, "x" * 100_000)) is None
 
 

@@ -74,6 +74,6 @@ def test_a_local_range_sees_a_partition_and_columns_that_another_client_has_adde
             alterer.alter().upsert((11, "eleven"))
             assert table.get_range() == [(1, "one"), (11, "eleven")]
             other.table("t").add_missing_columns({"more": "int32"})
-        assert table.get_range(0, 10) == [(1, "one")]
+        assert table.get_range(0, 10) == [(1, "one", None)]
         with pytest.raises(InvalidArgument, match="consistency"):
             table.get_range(at=1, consistency="local")

@@ -221,7 +221,7 @@ def test_a_local_lookup_follows_alterations_and_drops(node):
     before.upsert((1, "one"))
     after = before.add_missing_columns(schema_of({"id": "int64 key", "value": "string", "more": "int32"}))
     node.ready(WAIT_S)
-    assert (before.get(1), after.get(1), after.consistency) == ((1, "one"), (1, "one", None), "local")
+    assert (after, after.get(1), after.consistency) == (before, (1, "one", None), "local")
     with pytest.raises(InvalidArgument):
         after.get("no number")
     node.client.delete_table("t")

@@ -10,7 +10,8 @@ from kudu_storage.errors import RemoteError
 from kudu_storage.rpc import ConnectionOptions, Method, connect
 
 OF_BOTH = {"GetStatus", "ServerClock", "Ping"}
-OF_TABLET_SERVERS = {"Write", "Scan", "ScannerKeepAlive", "Checksum", "SplitKeyRange", "ListTablets", "WatchTablets"}
+OF_TABLET_SERVERS = {"Write", "Scan", "ScannerKeepAlive", "ExpireRows", "GetStatistics", "HoldTablet", "RenewHold",
+                     "Checksum", "SplitKeyRange", "ListTablets", "WatchTablets"}
 OF_MASTERS = {"ConnectToMaster", "GetMasterRegistration", "ListMasters", "ListTabletServers", "CreateTable",
               "IsCreateTableDone", "AlterTable", "IsAlterTableDone", "DeleteTable", "RecallDeletedTable", "ListTables",
               "ListInFlightTables", "GetTableSchema", "GetTableStatistics", "GetTableLocations", "GetTabletLocations",

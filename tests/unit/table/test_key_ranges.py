@@ -158,10 +158,11 @@ def test_whole_keys_and_implied_predicates_select_what_the_bounds_do(tmp_path, k
     model = RangeModel(kind)
     with Tablet.open(tmp_path, create=model.schema, **OPTIONS) as tablet:
         ranges = KeyRanges(tablet.schema, None)
-        encoded = [ranges.range_of((key, None, None, None, None, None)).lower for key in model.keys]
+        encoded = [ranges.range_of((key, None, None, None, None, None, False)).lower for key in model.keys]
         tablet.insert_many([(*key, place, None) for place, key in enumerate(model.keys)])
         for _ in range(100):
-            keys = ranges.range_of((*map(model.draw_read()[0].get, ("lower", "upper", "after", "prefix")), None, None))
+            keys = ranges.range_of((*map(model.draw_read()[0].get, ("lower", "upper", "after", "prefix")), None, None,
+                                    False))
             for bound in {keys.lower, keys.upper} - {None}:
                 least = least_key_from(model.schema, bound)
                 assert least is None or decode_key(model.schema, least)

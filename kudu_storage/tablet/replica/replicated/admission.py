@@ -17,6 +17,7 @@ from kudu_storage.schema.cell_text import column_text
 from kudu_storage.schema.partition import Partition, PartitionSchema
 from kudu_storage.schema.row_codec import map_columns, same_type
 from kudu_storage.schema.schema import Schema
+from kudu_storage.table.marks import ALTERED, accepted_marks, mark_in
 
 # Maximum rows in one write. Even if all are rejected, the response fits into an RPC frame of the default size.
 ROWS_MAX: Final = 1_500_000
@@ -41,7 +42,7 @@ _TEXTS: Final = {
 
 class Unfit(NamedTuple):
     """Why an entire write is rejected. `kind` is a key of _TEXTS, "forbidden", "unparsed", "bad_schema",
-    "column_ids" or "other_columns".
+    "column_ids", "altered" or "other_columns".
     """
 
     kind: str
@@ -55,7 +56,7 @@ class Admission(AdmissionBase):
                  frame_bytes_max: int, version_column_id: int | None = None) -> None:
         """Raises BadFormat or Unsupported if the superblock's partition is invalid."""
         self._tablet_id = superblock.tablet_id
-        self._layout = layout
+        self._layout, self._marks = layout, accepted_marks(superblock.table_name, layout.schema)
         partition = Partition.from_pb(superblock.partition)
         table = PartitionSchema.from_pb(superblock.partition_schema, layout.schema)
         dimensions = table.dimensions_at(partition.range_start)
@@ -81,7 +82,7 @@ class Admission(AdmissionBase):
         return Unfit(kind, _TEXTS[kind].format(row=self._check.row))
 
     def _learn(self, data: bytes) -> Unfit | None:
-        client = _parsed(data)
+        client = _parsed(data, self._marks)
         if isinstance(client, Unfit):
             return client
         tablet = self._layout.schema
@@ -108,13 +109,15 @@ def _missing_privileges(operation: int, forbidden: int) -> str:
             f"{' and '.join(missing)}")
 
 
-def _parsed(data: bytes) -> Schema | Unfit:
+def _parsed(data: bytes, marks: tuple[bytes, ...]) -> Schema | Unfit:
     if len(data) > SCHEMA_BYTES_MAX:
         return Unfit("bad_schema", f"the client's schema has {len(data)} bytes; the limit is {SCHEMA_BYTES_MAX}")
     try:
         message = pb.SchemaPB.FromString(data)
         if not message.IsInitialized():
             return Unfit("unparsed", "missing fields: " + ", ".join(missing_fields(message)[:10]))
+        if mark_in(message) not in marks:
+            return Unfit("altered", ALTERED)
         client = Schema.from_pb(message)
     except DecodeError:
         return Unfit("unparsed", "the client's schema cannot be parsed")

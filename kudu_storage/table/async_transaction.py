@@ -1,4 +1,4 @@
-"""The object that `AsyncTablet.transaction()` returns. A Transaction does its work, call by call, in one thread."""
+"""What `transaction()` returns in asyncio. A Transaction does its work, call by call, in one thread."""
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from concurrent import futures  # Its ThreadPoolExecutor cannot be imported after the main thread has ended.
@@ -7,24 +7,24 @@ from typing import Any, Final, NoReturn, Self
 
 from kudu_storage.common.background.blocking import withdrawable
 from kudu_storage.common.process.forks import PerProcess
-from kudu_storage.embedded.aio_threads import Threads
-from kudu_storage.embedded.transaction import Transaction
 from kudu_storage.errors import InvalidArgument, TransactionAborted, WaitTimeout
 from kudu_storage.schema.records import prepared, unrecorded_classes
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.schema import Schema
 from kudu_storage.table.async_methods import AsyncTableMethods
+from kudu_storage.table.async_threads import Threads
+from kudu_storage.table.open_transactions import AsyncBlock
 from kudu_storage.table.operations import Record, WriteOperation, detached
 from kudu_storage.table.predicates import Column, Predicates
 from kudu_storage.table.result import Row, ScanResult, object_of
-from kudu_storage.tablet.writes.open_transactions import AsyncBlock
+from kudu_storage.table.transaction import Transaction
 lazy from kudu_storage.table.enum_records import refusal_in_transaction
 
 _BEGIN_S_MIN: Final = 0.25      # Even without another writer, the thread and the owner need some time.
 
 
 class AsyncTransaction:
-    """A `Transaction` for `async with`, whose methods are awaited. Use `AsyncTablet.transaction()`.
+    """A `Transaction` for `async with`, whose methods are awaited. Use a table's `transaction()`.
 
     Its writes are made in the order of their calls. One that is rejected or cancelled aborts the transaction.
     """
@@ -52,10 +52,11 @@ class AsyncTransaction:
         return object_of(cls, await self.get(key), self._transaction._backend.identity, self._transaction._schema)
 
     async def get_range(self, lower: Any = None, upper: Any = None, *, after: Any = None, prefix: Any = None,
-                        limit: int | None = None, columns: str | Sequence[str] | None = None) -> list[Row]:
+                        limit: int | None = None, columns: str | Sequence[str] | None = None,
+                        descending: bool = False) -> list[Row]:
         """Like `Tablet.get_range()`, but return the rows as the transaction's writes leave them."""
         return await self._call(partial(self._transaction.get_range, lower, upper, after=after, prefix=prefix,
-                                        limit=limit, columns=columns))
+                                        limit=limit, columns=columns, descending=descending))
 
     async def scan(self, where: Predicates | None = None, columns: str | Sequence[str] | None = None,
                    limit: int | None = None) -> ScanResult:
@@ -79,9 +80,9 @@ class AsyncTransaction:
         """Delete the row with this primary key. Raises as `update()`."""
         return self._write(partial(self._transaction.delete, expect=detached(expect)), key)
 
-    def increment(self, key: Any, amounts: Mapping[str, Any]) -> Awaitable[dict[str, Any]]:
+    def increment(self, key: Any, amounts: Mapping[str, Any], *, create: bool = False) -> Awaitable[dict[str, Any]]:
         """Add to columns of a row, and return their new values."""
-        return self._write(self._transaction.increment, key, amounts)
+        return self._write(partial(self._transaction.increment, create=create), key, amounts)
 
     def apply(self, operation: WriteOperation) -> Awaitable[None]:
         """Add any operation from the blocking tablet's `new_insert_ignore()`, `new_update()` and similar methods."""

@@ -1,26 +1,33 @@
-"""The object that `Tablet.transaction()` returns. Its work is done by a StagedWrite, here or in the tablet's owner."""
+"""The object that a table's `transaction()` returns. A `Staging` does its work, here or by requests."""
 import functools
 import threading
 import warnings
 import weakref
-from collections.abc import Mapping, Sequence
-from typing import Any, Final, NoReturn
+from collections.abc import Hashable, Mapping, Sequence
+from typing import Any, Final, NoReturn, Protocol
 
 from kudu_storage._native.base import GuardedBlock, StepLock
 from kudu_storage._native.rows import may_have_members
+from kudu_storage.common.arguments import bounded
 from kudu_storage.common.background.threads import start_thread
 from kudu_storage.errors import CalledWithin, InvalidArgument, TabletClosed, TransactionAborted, WrongType
-from kudu_storage.schema.origins import Changes
+from kudu_storage.schema.origins import Changes, Source
 from kudu_storage.schema.row_codec import RowOp
 from kudu_storage.schema.schema import Schema
-from kudu_storage.table.conditions import INCREMENT, Condition, expectation, increment_record, key_record
+from kudu_storage.table.conditions import (
+    INCREMENT,
+    Condition,
+    column_position,
+    expectation,
+    increment_record,
+    key_record,
+    projected_names,
+)
+from kudu_storage.table.key_ranges import KeyRanges, WantedRange
+from kudu_storage.table.open_transactions import OPEN_TRANSACTIONS, AsyncBlock, require_no_transaction
 from kudu_storage.table.operations import Record, WriteOperation, schema_of
-from kudu_storage.table.predicates import Column, Predicates
+from kudu_storage.table.predicates import Column, Predicate, Predicates, predicates_in
 from kudu_storage.table.result import Row, ScanResult, object_of
-from kudu_storage.tablet.backends.base import Staging, WritableTabletBackend
-from kudu_storage.tablet.scans.open_scan import Wanted
-from kudu_storage.tablet.writes.open_transactions import OPEN_TRANSACTIONS, AsyncBlock, require_no_transaction
-lazy from kudu_storage.embedded.ports import PublicTablet
 lazy from kudu_storage.table.enum_records import refusal_in_transaction
 
 # Looking up an enum's member for each row is slow.
@@ -28,11 +35,39 @@ _INSERT: Final = RowOp.INSERT
 _UPSERT: Final = RowOp.UPSERT
 
 
+class Staging(Protocol):
+    """Carries out one transaction. Any thread may close it."""
+
+    def begin(self, timeout: float | None) -> Schema: ...
+    def stage(self, kind: int, values: Sequence[Any], condition: Condition | None) -> dict[str, Any] | None: ...
+    def get(self, key: Any) -> Row | None: ...
+    def scan(self, keys: WantedRange, predicates: Sequence[Predicate]) -> ScanResult: ...
+    def commit(self) -> None: ...
+    def close(self) -> None: ...
+
+
+class TransactionHost(Protocol):
+    """What a transaction uses of its table. Only the staging waits."""
+
+    tablet_id: str      # A cluster's table has its own ID here.
+
+    @property
+    def identity(self) -> Hashable: ...
+    @property
+    def closed(self) -> bool: ...
+    def key_ranges(self, schema: Schema) -> KeyRanges: ...
+    def new_staging(self) -> Staging: ...
+
+
+class _Columns(Protocol):
+    def __getitem__(self, column: str | int, /) -> Column: ...
+
+
 class Transaction(GuardedBlock):
     """Reads and writes of one tablet that take effect together at the end of a `with` block, or not at all.
 
-    Use `Tablet.transaction()`. A write that is rejected raises its `RowError` or `InvalidArgument` at once, and aborts
-    the transaction. If that error is caught, later calls and the end of the block raise `TransactionAborted`.
+    Use a table's `transaction()`. A write that is rejected raises its `RowError` or `InvalidArgument` at once, and
+    aborts the transaction. If that error is caught, later calls and the end of the block raise `TransactionAborted`.
     """
 
     _schema: Schema
@@ -42,8 +77,8 @@ class Transaction(GuardedBlock):
     _is_used = False
     _aborted_by: str | None = None
 
-    def __init__(self, tablet: PublicTablet, backend: WritableTabletBackend, timeout: float | None) -> None:
-        self._tablet = tablet
+    def __init__(self, table: _Columns, backend: TransactionHost, timeout: float | None) -> None:
+        self._table = table
         self._backend = backend
         self._timeout = timeout
         self._lock = StepLock("a transaction's method")
@@ -52,7 +87,7 @@ class Transaction(GuardedBlock):
     # -- reading -------------------------------------------------------------------------------------------------------
     def __getitem__(self, column: str | int) -> Column:
         """Return a column for building predicates."""
-        return self._tablet[column]
+        return self._table[column]
 
     def get(self, key: Any) -> Row | None:
         """Return the row with this primary key as the transaction's writes leave it, or None."""
@@ -64,19 +99,25 @@ class Transaction(GuardedBlock):
         return object_of(cls, self.get(key), self._backend.identity, self._schema)
 
     def get_range(self, lower: Any = None, upper: Any = None, *, after: Any = None, prefix: Any = None,
-                  limit: int | None = None, columns: str | Sequence[str] | None = None) -> list[Row]:
+                  limit: int | None = None, columns: str | Sequence[str] | None = None,
+                  descending: bool = False) -> list[Row]:
         """Like `Tablet.get_range()`, but return the rows as the transaction's writes leave them."""
         with self._lock:
             staging, ranges = self._open(), self._backend.key_ranges(self._schema)
-            keys = ranges.range_of((lower, upper, after, prefix, limit, columns))
-            return ranges.rows(keys.names, staging.scan(Wanted.of_range(keys)).blocks, True)
+            keys = ranges.range_of((lower, upper, after, prefix, limit, columns, descending))
+            return ranges.rows(keys.names, staging.scan(keys, ()).blocks, True)
 
     def scan(self, where: Predicates | None = None, columns: str | Sequence[str] | None = None,
              limit: int | None = None) -> ScanResult:
         """Return the matching rows as the transaction's writes leave them, in memory and in primary key order."""
         with self._lock:
-            result = self._open().scan((scanner := self._tablet.scan(where, columns, limit))._request().wanted)
-        result._source = scanner._source()
+            staging, schema = self._open(), self._schema
+            predicates = [] if where is None else list(predicates_in(where))
+            predicates = [one.on(schema.names[column_position(schema, one.column)]) for one in predicates]
+            result = staging.scan(WantedRange(b"", None, None if limit is None else bounded(limit, "a limit of rows"),
+                                              None if columns is None else tuple(projected_names(schema, columns))),
+                                  predicates)
+        result._source = Source.of(self._backend.identity, schema, True)
         return result
 
     # -- writing -------------------------------------------------------------------------------------------------------
@@ -96,9 +137,10 @@ class Transaction(GuardedBlock):
         """Delete the row with this primary key. Raises as `update()`."""
         self._write(RowOp.DELETE, lambda schema: key_record(schema, key), expect)
 
-    def increment(self, key: Any, amounts: Mapping[str, Any]) -> dict[str, Any]:
+    def increment(self, key: Any, amounts: Mapping[str, Any], *, create: bool = False) -> dict[str, Any]:
         """Add to columns of a row and return their new values, as `Tablet.increment()` does."""
-        return self._write(RowOp.UPDATE, lambda schema: increment_record(schema, key, amounts), None, INCREMENT) or {}
+        return self._write(_UPSERT if create else RowOp.UPDATE, lambda schema: increment_record(schema, key, amounts),
+                           None, INCREMENT) or {}
 
     def apply(self, operation: WriteOperation) -> None:
         """Add any operation from the tablet's `new_insert_ignore()`, `new_update()` and similar methods."""
@@ -133,12 +175,11 @@ class Transaction(GuardedBlock):
         self._is_used = True
 
     def _begin(self) -> None:
-        tablet = self._tablet
-        require_no_transaction(tablet.tablet_id)
+        require_no_transaction(tablet_id := self._backend.tablet_id)
         staging = self._backend.new_staging()
         self._reference = weakref.ref(self, functools.partial(_abort_dropped, staging))
         self._staging = staging
-        OPEN_TRANSACTIONS[self._reference] = self._block or threading.current_thread(), tablet.tablet_id
+        OPEN_TRANSACTIONS[self._reference] = self._block or threading.current_thread(), tablet_id
         self._schema = staging.begin(self._timeout)
 
     def _commit(self) -> None:
@@ -164,7 +205,7 @@ class Transaction(GuardedBlock):
         staging = self._staging
         if staging is not None and self._reference in OPEN_TRANSACTIONS:
             return staging
-        if self._tablet.closed:
+        if self._backend.closed:
             raise TabletClosed("the tablet is closed", advice="Tablet.open()")
         if self._aborted_by is not None:
             raise TransactionAborted(f"the transaction was aborted by {self._aborted_by}", intact="nothing was written")
@@ -177,7 +218,7 @@ class Transaction(GuardedBlock):
         raise WrongType("a transaction cannot be pickled or copied")
 
     def __repr__(self) -> str:
-        return f"<Transaction on tablet {self._tablet.tablet_id}, {'not open' if self._staging is None else 'open'}>"
+        return f"<Transaction on {self._backend.tablet_id}, {'not open' if self._staging is None else 'open'}>"
 
 
 def _abort_dropped(staging: Staging, reference: weakref.ref[Transaction]) -> None:

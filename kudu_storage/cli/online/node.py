@@ -10,6 +10,8 @@ lazy import time
 import click
 
 from kudu_storage.cli.flags import FlagGroup
+from kudu_storage.cli.hybrid_time import ZONE_ADVICE
+from kudu_storage.cli.online.table_backup import BackupTime, Time, with_backup_keys
 from kudu_storage.cli.tls_options import take_tls, with_tls
 from kudu_storage.cli.units import Bytes, FractionalSeconds
 lazy from kudu_servers.node import recovery
@@ -17,7 +19,10 @@ lazy from kudu_servers.node.adoption import check_not_a_tablet
 lazy from kudu_servers.node.directory import read_arguments
 lazy from kudu_servers.node.group import Group
 lazy from kudu_servers.node.home import Home
+lazy from kudu_servers.node.node import Node
 lazy from kudu_servers.node.settings import Settings
+lazy from kudu_storage.client.backup.all_tables import back_up_all, restore_all
+lazy from kudu_storage.client.backup.encryption import Keys
 lazy from kudu_storage.errors import NotFound
 
 _directory = click.argument("directory", metavar="DIR", type=click.Path(file_okay=False, resolve_path=True))
@@ -146,6 +151,42 @@ def recover(directory: str, dry_run: bool, timeout: float) -> None:
 
     with contextlib.closing(Home(directory, _stored_settings(directory), check_not_a_tablet)):
         _with_group(directory, work)
+
+
+@node.command()
+@_directory
+@click.argument("backups", metavar="BACKUPS")
+@click.option("--full", is_flag=True, help="Write all rows, even if there is an earlier backup.")
+@click.option("--allow_plaintext", is_flag=True, help="Back up without a key although the last backup is encrypted.")
+@with_backup_keys
+def backup(directory: str, backups: str, full: bool, allow_plaintext: bool, keys: Keys) -> None:
+    """Back up all tables of a running or stopped node at one snapshot, to the directory or URL BACKUPS."""
+    with _opened(directory) as opened:
+        for name, one in back_up_all(opened.client, backups, keys, full=full, allow_plaintext=allow_plaintext).items():
+            click.echo(f"Backed up {name} as of {one.time.isoformat()}, to {one.path}")
+
+
+@node.command()
+@_directory
+@click.argument("backups", metavar="BACKUPS")
+@click.option("--at", type=BackupTime(), metavar="TIME",
+              help="Restore the last backup at or before this time, which needs a zone. Default: the newest.")
+@click.option("--table", "tables", metavar="NAME", multiple=True, help="Restore only this table. It can be repeated.")
+@click.option("--replace", is_flag=True, help="Swap them in for existing tables, which stay soft-deleted for a week.")
+@with_backup_keys
+def restore(directory: str, backups: str, at: Time | None, tables: tuple[str, ...], replace: bool, keys: Keys) -> None:
+    """Restore the tables of a `node backup`. Running programs follow them. A new DIR becomes a node by itself."""
+    if at is not None and at.local_ms != at.ms:
+        raise click.UsageError(f"--at needs a zone; {ZONE_ADVICE}")
+    with _opened(directory, may_be_new=True) as opened:
+        names = restore_all(opened.client, backups, keys, at_ms=at and at.ms, tables=tables or None, replace=replace)
+    click.echo(f"Restored {', '.join(names)}.")
+
+
+def _opened(directory: str, *, may_be_new: bool = False) -> Node:
+    if not may_be_new:
+        _stored_settings(directory)
+    return Node.open(directory)
 
 
 def _stored_settings(directory: str) -> Settings:

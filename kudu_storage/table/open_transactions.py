@@ -36,7 +36,7 @@ def require_no_transaction(tablet_id: str, *, will_block: bool = True) -> None:
                                advice="write through that transaction, or make the call after its with block")
         if will_block and isinstance(holder, AsyncBlock) and holder.is_open and holder.loop_thread is thread:
             raise CalledWithin("this call would block the event loop in which a task has a transaction on the tablet",
-                               advice="await a method of AsyncTablet, or make the call in another thread")
+                               advice="await a method of a table for asyncio, or make the call in another thread")
 
 
 def enclosing_transaction(tablet_id: str) -> Any:

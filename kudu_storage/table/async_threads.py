@@ -1,4 +1,4 @@
-"""The threads of one AsyncTablet in one process. It has its own, so that its calls never wait for a program's jobs.
+"""The threads of one table for asyncio in one process. They are its own, so no call waits for a program's jobs.
 
 - Reads never queue behind writes, which may wait for a transaction for any time.
 - A write that was given up begins no further batch, and has ended before any later write of any event loop begins. One
