@@ -10,7 +10,6 @@ import logging
 import logging.handlers
 import os
 import queue
-import resource
 import signal
 import socket
 from collections.abc import Callable, Iterator
@@ -25,6 +24,7 @@ from kudu_servers.base.flags import Flags
 from kudu_servers.base.lifecycle import Server
 from kudu_storage.common.background.tasks import start_task
 from kudu_storage.common.limits import MIB
+from kudu_storage.common.process.descriptors import allow_descriptors
 from kudu_storage.errors import DiskError
 from kudu_storage.fs.ownership import check_owner
 from kudu_storage.fs.roots import server_roots
@@ -208,10 +208,7 @@ def _file_writer(flags: Flags, name: str) -> logging.Handler:
 
 
 def _raise_open_files_limit() -> None:
-    hard = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
-    with contextlib.suppress(OSError, ValueError):      # the warning below tells what is left
-        resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
-    limit = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
+    limit = allow_descriptors()
     if 0 <= limit < _OPEN_FILES_WANTED:
         _log.warning("this process may open %d files, enough for about %d tablets; raise `ulimit -Hn` for more",
                      limit, limit // 8)

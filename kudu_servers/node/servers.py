@@ -36,12 +36,14 @@ from kudu_storage.client.cluster.servers import Servers
 from kudu_storage.common.background.blocking import in_thread
 from kudu_storage.common.background.tasks import start_task
 from kudu_storage.common.backoff import doubled_s
+from kudu_storage.common.process.descriptors import allow_descriptors
 from kudu_storage.common.protos import pb
 from kudu_storage.common.shell import command
 from kudu_storage.errors import InvalidArgument, KuduStorageError
 from kudu_storage.fs import Disk
 from kudu_storage.fs.erasure import erase_command
 from kudu_storage.fs.file_system import contents, server_instance
+from kudu_storage.fs.files.kinds import CLOCK_BOUND
 from kudu_storage.fs.files.layout import NODE_MASTER, NODE_TSERVER, TABLET_META
 from kudu_storage.fs.roots import ServerRoots, server_roots
 from kudu_storage.fs.set_aside import set_aside
@@ -49,6 +51,8 @@ from kudu_storage.fs.set_aside import set_aside
 _TICK_S: Final = 0.2
 _PAUSE_S_MIN, _PAUSE_S_MAX = 0.05, 2.0
 _ASK_S: Final = 1.0
+# A replica has about three. The rest is for the program, and for the replicas that a new table adds at once.
+_DESCRIPTORS_PER_REPLICA: Final = 16
 _log = logging.getLogger(__name__)
 
 
@@ -76,6 +80,7 @@ class NodeServers:
             copy = await in_thread(set_aside, self._directory, "node", paths, Disk())
             _log.warning("the group was recovered without this node, which now refills itself; its files, with any "
                          "writes that the recovery has lost, are in %s", copy)
+        await in_thread(self._clear_emptied)
         if await in_thread(self._needs_own_catalog):        # A node that has replicas must found no new group.
             await in_thread(rebuild_catalog, self._directory)
         tasks = [start_task(self._keep(NODE_TSERVER, self._run_tserver)),
@@ -98,6 +103,12 @@ class NodeServers:
         """A server whose files were deleted would go on acknowledging writes. Blocks."""
         running = [name for name, server in ((NODE_MASTER, self._master), (NODE_TSERVER, self._tserver)) if server]
         return all(is_formatted(self._roots(name)) for name in running)
+
+    def _clear_emptied(self) -> None:
+        """A server whose files were deleted while it ran may have written its clock's bound once more. Blocks."""
+        for root in (self._roots(name).wal_root for name in (NODE_MASTER, NODE_TSERVER)):
+            if contents(root) == [CLOCK_BOUND.name]:
+                Disk().unlink(CLOCK_BOUND.path(root))
 
     @property
     def _is_alone(self) -> bool:
@@ -225,6 +236,7 @@ class NodeServers:
         self._record = record
         if self._tserver is not None:
             self._replicas.publish(self._tserver.manager)
+            allow_descriptors(_DESCRIPTORS_PER_REPLICA * len(self._tserver.manager.replicas))
             if record.members.keys() != before.members.keys():
                 self._tserver.send_heartbeats()     # It learns of the other masters from this node's.
         with contextlib.suppress(KuduStorageError, OSError):        # The servers report a disk that fails or is full.

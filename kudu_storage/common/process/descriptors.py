@@ -22,3 +22,12 @@ def require_descriptors(count: int, action: str, directory: str) -> None:
                 opened.callback(os.close, os.open(directory, os.O_RDONLY | os.O_CLOEXEC))
         except OSError as cause:
             raise disk_error(f"cannot {action}", cause, directory) from cause
+
+
+def allow_descriptors(count: float = float("inf")) -> int:
+    """Raise the soft limit of open files to the hard one if it is below `count`, and return the soft limit."""
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    if soft < count and soft != hard:
+        with contextlib.suppress(OSError, ValueError):
+            resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
+    return resource.getrlimit(resource.RLIMIT_NOFILE)[0]

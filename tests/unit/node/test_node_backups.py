@@ -1,4 +1,5 @@
 """A node as one thing: its backups, its metrics, and the scripts that open its directory."""
+import resource
 import shutil
 import threading
 from concurrent.futures import ThreadPoolExecutor
@@ -11,6 +12,7 @@ from support.waiting import wait_until
 
 from kudu_servers import Node
 from kudu_servers.node.directory import read_arguments
+from kudu_storage.client import Partitioning
 from kudu_storage.errors import InvalidArgument, NotFound
 
 
@@ -70,3 +72,24 @@ def test_a_script_serves_with_the_programs_arguments_but_never_insecurely(tmp_pa
     with Node.open(tmp_path) as script:
         script.table("t").upsert((1, "x" * 200_000))
         assert read_arguments(tmp_path) == stored and not script._home._supervisor._settings.insecure
+
+
+def test_an_emptied_master_starts_although_it_has_written_its_clocks_bound_again(tmp_path):
+    with Node.open(tmp_path) as node:
+        node.table("t", create=SCHEMA).insert((1, "kept"))
+    bound = (tmp_path / "tserver" / "clock-bound").read_bytes()
+    shutil.rmtree(tmp_path / "master")
+    (tmp_path / "master").mkdir(0o700)
+    (tmp_path / "master" / "clock-bound").write_bytes(bound)
+    with Node.open(tmp_path) as node:
+        assert node.table("t").get(1) == (1, "kept")
+
+
+def test_many_tablets_raise_the_limit_of_open_files(node):
+    limits = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (300, limits[1]))
+    try:
+        node.table("many", create=SCHEMA, partitioning=Partitioning().add_hash_partitions("id", 20))
+        wait_until(lambda: resource.getrlimit(resource.RLIMIT_NOFILE)[0] == limits[1])
+    finally:
+        resource.setrlimit(resource.RLIMIT_NOFILE, limits)
