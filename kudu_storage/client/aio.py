@@ -277,7 +277,7 @@ class Scanner(BaseScanner["Table"], AsyncScanReads):
 
         def new_scan() -> TableScan:
             nonlocal info
-            info, self._scan = self._info, self._new_scan(cluster, counts=counts)
+            self._scan, info = self._new_scan(cluster, counts=counts), self._info
             return self._scan
 
         return Batches(new_scan(), made_of, ScanProgress() if counts else self._new_progress(), renewed)

@@ -239,6 +239,7 @@ class BaseScanner[TableT: OpenTable](ScanSettings[TableT]):
         return self._set(after=found.last_key, snapshot=self._spec.snapshot or snapshot, since=found.since)
 
     def _new_scan(self, cluster: Cluster, *, counts: bool = False) -> TableScan:
+        self._follow()
         spec, resumed = self._spec, self._resumed
         if resumed is not None:
             resumed.require_same_scan(has_same_snapshot=resumed.snapshot in (0, spec.snapshot),

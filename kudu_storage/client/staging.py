@@ -19,7 +19,7 @@ from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.range_lookups import range_spec, read_whole
 from kudu_storage.client.cluster.table_scan import matching
 from kudu_storage.client.cluster.tablet_calls import call_tablet
-from kudu_storage.client.cluster.tablets import Tablet
+from kudu_storage.client.cluster.tablets import Tablet, TabletMap
 from kudu_storage.client.cluster.write_conditions import BatchConditions
 from kudu_storage.client.cluster.writer import NOT_APPLIED
 from kudu_storage.client.open_table import MAY_BE_OUTDATED, ConnectedTable
@@ -93,7 +93,7 @@ class TableStaging(StagedRows):
             self._info, self._schema, self._layout = info, info.schema, RowLayout(info.schema)
             self._keys, self._batch = KeyEncoder(self._layout), info.empty_batch.empty_copy()
             try:
-                self._map = self._run(lambda deadline: cluster.locations.map_of(self._info, deadline))
+                self._map = self._run(self._find_tablets)
                 if len(self._map.tablets) == 1:
                     self._hold(self._map.tablets[0])
             except MAY_BE_OUTDATED:
@@ -105,6 +105,12 @@ class TableStaging(StagedRows):
         if not self._is_held:
             self._decide_by(_Limits(0, 0), None)
         return self._schema
+
+    async def _find_tablets(self, deadline: Deadline) -> TabletMap:
+        """A cached map would hide the rows of a range that was added since."""
+        locations = self._client.cluster.locations
+        found = await locations.map_of(self._info, deadline)
+        return await locations.map_of(self._info, deadline, newer_than=deadline.began_at) if found.gaps else found
 
     def _decide_by(self, limits: _Limits, version_column_id: int | None) -> None:
         if version_column_id is not None and column_name(self._schema, version_column_id) is None:
@@ -159,7 +165,9 @@ class TableStaging(StagedRows):
         if len(self._map.tablets) == 1 or (spec := range_spec(self._info, keys, predicates)) is None:
             return
         found = {tablet.id: tablet for tablet in [*matching(self._map, spec), *filter(None, [self._tablet])]}
-        if len(found) != 1:
+        if not found:
+            raise InvalidArgument("no range partition has the rows with which the transaction begins")
+        if len(found) > 1:
             raise InvalidArgument(f"a transaction must stay within one tablet, but this one spans {len(found)}",
                                   advice="keys and predicates that agree in the columns of the partitioning")
         if not self._is_held:

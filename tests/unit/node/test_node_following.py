@@ -112,6 +112,24 @@ def test_a_transaction_stays_within_one_tablet(node):
     assert table.count() == 2
 
 
+def test_a_transaction_sees_a_range_that_another_client_has_added(node):
+    ranges = Partitioning().set_range_partition_columns(["id"])
+    ranges.add_range_partition({"id": 0}, {"id": 10})
+    table = node.table("ranges", create=SCHEMA, partitioning=ranges)
+    with Client(node.masters) as other:
+        alterer = other.table("ranges").new_table_alterer()
+        alterer.add_range_partition({"id": 10}, {"id": 20})
+        alterer.alter().insert((11, "new"))
+    with table.transaction() as t:
+        assert t.get(11) == (11, "new")
+
+
+def test_a_scanner_takes_a_predicate_on_a_column_that_is_newer_than_itself(node):
+    scanner = (table := node.table("t")).scanner()
+    node.table("t").add_missing_columns({"more": "int64"})
+    assert scanner.add_predicate(table["more"].is_null()).to_rows() == [(1, "old", None)]
+
+
 def test_a_tablet_that_becomes_a_node_keeps_its_ttl(tmp_path):
     with Tablet.create(tmp_path, schema_of({"id": "int64 key", "seen": "timestamp"}), ttl=("seen", 1)):
         pass
