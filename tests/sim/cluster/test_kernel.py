@@ -181,6 +181,21 @@ def test_a_power_loss_keeps_what_was_synced_and_may_take_back_the_rest(world: Wo
 
 @pytest.mark.slow
 @simulated
+def test_a_power_loss_may_take_back_a_hard_link_and_its_directory(world: World) -> None:
+    disk, seen = world.own_host.add_disk("disk"), set()
+    for seed in range(20):
+        disk.replace()
+        (disk.path / "file").write_bytes(b"kept")
+        disk.sync()
+        (disk.path / "new").mkdir()
+        os.link(disk.path / "file", disk.path / "new" / "link")
+        disk.lose_power(random.Random(seed))
+        seen.add(tuple(sorted(path.name for path in disk.path.rglob("*"))))
+    assert seen == {("file",), ("file", "new"), ("file", "link", "new")}
+
+
+@pytest.mark.slow
+@simulated
 def test_a_power_loss_may_take_one_sector_out_of_a_write_into_preallocated_space(world: World) -> None:
     disk, seen = world.own_host.add_disk("disk"), set()
     for seed in range(100):

@@ -128,7 +128,7 @@ static int64_t keep(Disk *disk, const char *path) {
     if (lstat(path, &status) || S_ISDIR(status.st_mode) || S_ISSOCK(status.st_mode))
         return 0;
     snprintf(kept, sizeof kept, "%s.removed/%ld", disk->path, (long)++disk->kept_count);
-    if (link(path, kept))
+    if (REAL(link)(path, kept))
         panic("cannot keep a removed file");
     disk->free_bytes += status.st_blocks * 512;
     return disk->kept_count;
@@ -305,6 +305,20 @@ EXPORT int mkdir(const char *path, mode_t mode) {
     if (disk && status == 0)
         record_names(disk, CREATED, 0, path, "");
     return status;
+}
+
+EXPORT int linkat(int old_directory, const char *old_path, int directory, const char *path, int flags) {
+    Disk *disk = disk_at(path);
+    if (disk && disk->error)
+        return FAIL(disk->error);
+    int status = REAL(linkat)(old_directory, old_path, directory, path, flags);
+    if (disk && status == 0)
+        record_names(disk, CREATED, 0, path, "");
+    return status;
+}
+
+EXPORT int link(const char *old_path, const char *path) {
+    return linkat(AT_FDCWD, old_path, AT_FDCWD, path, 0);
 }
 
 EXPORT int rmdir(const char *path) {
