@@ -41,6 +41,7 @@ def test_a_column_of_naive_times_takes_them_as_it_returns_them(place):
     readings.delete(NOON)
 
 
+@pytest.mark.frames
 def test_a_day_of_numpy_is_a_date_and_needs_no_zone(place):
     numpy = pytest.importorskip("numpy")
     readings = place.start(reading(datetime.datetime), key="at")
