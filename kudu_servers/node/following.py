@@ -14,7 +14,7 @@ from typing import Any, Final, NoReturn, Self
 from kudu_storage.client.cluster.cluster import Cluster
 from kudu_storage.client.cluster.deadlines import Deadline
 from kudu_storage.client.cluster.direct_calls import complete
-from kudu_storage.client.cluster.following import current_table
+from kudu_storage.client.cluster.following import current_table, moved_names
 from kudu_storage.client.cluster.tables import Binding, TableInfo
 from kudu_storage.client.direct_writes import DirectWrite
 from kudu_storage.client.open_table import MAY_BE_OUTDATED, Column, ConnectedTable
@@ -23,6 +23,7 @@ from kudu_storage.common.protos import pb
 from kudu_storage.common.times import Duration
 from kudu_storage.errors import ClusterError, InvalidArgument, RowInvalid, WrongType
 from kudu_storage.rpc.connection import Reply
+from kudu_storage.schema.declarations import recorded
 from kudu_storage.schema.row_codec import RowOp, given_operations
 from kudu_storage.schema.schema import ColumnSchema
 from kudu_storage.table.conditions import EVERY_ROW, column_position, values_of
@@ -41,6 +42,7 @@ class Following(ConnectedTable):
     client: Any     # The node's, or a plain client if the table was unpickled.
     _takes_plain_rows = True
     _former_names: Mapping[str, str] = frozendict()
+    _moved_names: frozenset[str] = frozenset()
 
     def _bound(self, info: TableInfo, name: str | None = None) -> TableInfo:
         name = name or (info.name if info.binding is None else info.binding.name)
@@ -53,6 +55,7 @@ class Following(ConnectedTable):
         renamed = {column.name: names[column.id] for column in before.schema if column.id in names}
         former = {name: renamed.get(later, later) for name, later in self._former_names.items()} | renamed
         self._former_names = {name: now for name, now in former.items() if found.schema.find(name) is None}
+        self._moved_names |= moved_names(before, found)
         self.info = found.bound(before.binding)
 
     _take_comments = _follow        # type: ignore[assignment]
@@ -137,7 +140,8 @@ class _FollowingWrite(DirectWrite):
                  is_given_up: Callable[[], bool] | None) -> None:
         info, schema = table.info, operations.schema
         self._following, self._cluster = table, cluster
-        self._is_current = schema is info.client_schema or schema.equals(info.client_schema)
+        self._is_current = schema is info.client_schema or (schema.equals(info.client_schema) and all(
+            recorded(now).enums or not recorded(then).enums for then, now in zip(schema, info.schema, strict=True)))
         if not self._is_current and EVERY_ROW in operations.conditions:     # A statement keeps its columns.
             self._is_current, info = True, replace(info, schema=schema, binding=Binding(table._opened_as))
         super().__init__(cluster.writer, info, operations, timeout_s, is_given_up)
@@ -180,6 +184,8 @@ class _FollowingWrite(DirectWrite):
                 column = given.schema.columns[position]
                 now = schema.columns[column_position(schema, table._present_name(column.name))]
                 require_same_cells(column, now)
+                if column.name in table._moved_names or recorded(column).enums not in (None, recorded(now).enums):
+                    raise InvalidArgument(f"column {column.name!r} has changed its meaning; write the row again")
                 values[now.name] = values_of(given.schema, ((position, cell),))[column.name]
             return values
 

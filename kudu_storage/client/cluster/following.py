@@ -2,6 +2,7 @@
 
 - If another table has the name now, as after a restored one was swapped in, the request fails, and was not applied.
 - Otherwise the request is sent again without its mark, and the tablet matches its columns by name, as Kudu's do.
+  That is refused if the table follows alterations, and one of those names now means another column.
 - Either way, a table that follows alterations learns what the master has said.
 - A renamed table keeps its first name, which a swap may give to another table at any time. So each of its requests
   asks the master.
@@ -57,3 +58,12 @@ async def require_not_replaced(cluster: ClusterState, table: TableInfo, deadline
         raise TableReplaced(f"table {found.name!r} was replaced by another one after it had been opened",
                             status=statuses.status_word(statuses.NOT_FOUND), code=statuses.NOT_FOUND,
                             intact="this request was not applied", advice="open the table again")
+    if table.binding is not None and table.binding.follow is not None and (moved := moved_names(table, found)):
+        raise statuses.cluster_error(statuses.INVALID_ARGUMENT, f"the name {min(moved)!r} now means another column",
+                                     intact="this request was not applied")
+
+
+def moved_names(before: TableInfo, after: TableInfo) -> set[str]:
+    """Return the names that an alteration has taken from one column and given to another."""
+    ids = {column.name: column.id for column in after.schema} if after.id == before.id else {}
+    return {column.name for column in before.schema if ids.get(column.name, column.id) != column.id}

@@ -1,6 +1,8 @@
 """A node's tables after swaps, without a majority, and in transactions that lose their leader or their hold."""
 import asyncio
+import dataclasses
 import datetime
+import enum
 import pickle
 import threading
 
@@ -85,6 +87,29 @@ def test_a_row_for_a_dropped_column_is_rejected_and_the_others_are_written(node)
         table.insert_many([{"id": 2}, {"id": 3, "value": "x"}])
     assert [(type(error), error.key) for error in raised.value.errors] == [(RowInvalid, {"id": 3})]
     assert table.get_range() == [(1,), (2,)]
+
+
+def test_a_row_is_not_written_to_a_column_that_has_taken_the_name_of_its_own(node):
+    table, alterer = node.table("t"), node.table("t").new_table_alterer()
+    alterer.alter_column("value", rename_to="former")
+    alterer.add_column("value", "string")
+    alterer.alter()
+    with pytest.raises(RowInvalid, match="write the row again"):
+        table.upsert((2, "new"))
+    table.upsert((2, "new"))
+    assert table.get(2) == (2, "new", None)
+
+
+def test_a_member_is_not_written_to_a_restored_table_that_has_not_recorded_it(node, tmp_path):
+    role, shifted = enum.StrEnum("Role", {"GUEST": "g"}), enum.StrEnum("Role", {"GUEST": "x", "ADMIN": "g"})
+    node.backup(tmp_path / "backups")
+    (table := node.table("t")).upsert((1, role.GUEST))
+    node.restore(tmp_path / "backups", replace=True)
+    with pytest.raises(RowInvalid, match="write the row again"):
+        table.upsert((2, role.GUEST))
+    table.upsert((2, role.GUEST))
+    with pytest.raises(InvalidArgument, match="stores the member"):
+        table.get_object(dataclasses.make_dataclass("User", [("id", int), ("value", shifted)]), 2)
 
 
 def test_a_transaction_that_another_write_has_overtaken_is_aborted(node, monkeypatch):
